@@ -1,4 +1,4 @@
-"""Says when a query's rows are the expected ones.
+"""Decide whether a query's rows are the expected ones.
 
 Spider's rules were read from taoyds/test-suite-sql-eval at e97acc5 (exec_eval.py, with its default flags), and BIRD's
 from bird-bench/mini_dev at 4d970a9 (evaluation/evaluation_ex.py).
@@ -21,9 +21,9 @@ Rows = Sequence[ResultRow]
 SPIDER = "spider"
 BIRD = "bird"
 SIGNIFICANT_DIGITS = 10
-"""Sums of the same numbers in another order agree in so many digits."""
+"""Floats are compared to this many digits, since sums of the same numbers in another order differ after them."""
 MAX_EXTRA_COLUMNS = 2
-"""The lenient score forgives so many columns that the reference lacks."""
+"""The lenient score allows this many columns more than the reference has."""
 MAX_COLUMN_TRIES = 200
 _NUMERAL = re.compile(r"-?\d{1,15}(\.\d+)?")
 _ASKS_FOR_ORDER = re.compile(
@@ -41,7 +41,8 @@ class Rule:
     order: bool = False
     column_order: bool = True
     is_official: bool = False
-    """Whether the rule is a public set's: numbers must be equal, ties keep their order, and no copies are used."""
+    """Whether this is a benchmark's own rule: numbers must be exactly equal, ties must keep their order, and changed
+    copies are not used."""
     time_limit_s: float | None = None
 
 
@@ -68,12 +69,12 @@ def asks_for_order(question: str) -> bool:
 
 
 def is_empty(rows: Rows) -> bool:
-    """Whether this is what a query gives that finds nothing: no rows, or one with only NULL and 0."""
+    """Whether the rows mean "nothing found": no rows, or one row of only NULL and 0."""
     return not rows or (len(rows) == 1 and all(value in (None, 0) for value in rows[0]))
 
 
 class Expected:
-    """The results that are right on one database."""
+    """The results that count as right on one database."""
 
     def __init__(
         self,
@@ -83,55 +84,60 @@ class Expected:
         backwards: Rows | None = None,
         is_secret: bool = False,
     ) -> None:
-        """
+        """Collect the reference's results.
+
         Args:
-            tie_variants: the rows with their ties sorted upwards and downwards (text.break_ties).
-            backwards: the rows when SQLite reads each table from its end.
-            is_secret: they come from a column of secrets, so no verdict shows them.
+            tie_variants: the rows with ties sorted in ascending and in descending order (text.break_ties).
+            backwards: the rows when SQLite scans each table in reverse.
+            is_secret: whether the rows come from a column of secrets, so that no verdict may show them.
         """
         self._rule = rule
         self._is_secret = is_secret
         self.rows = self._normalise(rows)
+
         up, down = map(self._normalise, tie_variants or (rows, rows))
-        turned = self.rows if backwards is None else self._normalise(backwards)
-        self.is_arbitrary = not Counter(self.rows) == Counter(up) == Counter(down) == Counter(turned)
-        """The reference leaves its result to the database, as when a LIMIT cuts through a tie."""
+        reverse_scan = self.rows if backwards is None else self._normalise(backwards)
+        self.is_arbitrary = not Counter(self.rows) == Counter(up) == Counter(down) == Counter(reverse_scan)
+        """Whether the result depends on SQLite's choices, as when a LIMIT cuts through a tie."""
         pairs = [(order, order) for order in (self.rows, up, down)] if self.is_arbitrary else [(up, down)]
         self._choices = [_group_ties(*pair) if rule.order else [Counter(pair[0])] for pair in pairs]
 
     def accepts(self, rows: Rows) -> bool:
-        given = self._normalise(rows)
+        actual = self._normalise(rows)
         if not self._rule.column_order:
-            return _matches_in_any_column_order(given, self.rows, self._rule.order)
-        return any(_fills_groups(given, groups) for groups in self._choices)
+            return _matches_in_any_column_order(actual, self.rows, self._rule.order)
+        return any(_fills_groups(actual, groups) for groups in self._choices)
 
     def resembles(self, rows: Rows, keeps_order: bool) -> bool:
-        """Whether the rows are right but for their order, the order of columns, extra columns, and rounding."""
+        """Whether the rows are right apart from row order, column order, extra columns and rounding."""
         if not (rows and self.rows and 0 <= len(rows[0]) - len(self.rows[0]) <= MAX_EXTRA_COLUMNS):
             return False
-        given = list(zip(*rows, strict=True))
-        choices = []
-        for wanted in zip(*self.rows, strict=True):
-            pairs = [(at, *_round_alike(column, wanted)) for at, column in enumerate(given)]
-            choices.append([(at, ours, theirs) for at, ours, theirs in pairs if {*ours} == {*theirs}])
 
+        # For each expected column, find the answer's columns that have the same set of values.
+        actual_columns = list(zip(*rows, strict=True))
+        choices = []
+        for expected_column in zip(*self.rows, strict=True):
+            pairs = [(at, *_round_alike(column, expected_column)) for at, column in enumerate(actual_columns)]
+            choices.append([(at, actual, expected) for at, actual, expected in pairs if {*actual} == {*expected}])
+
+        # Try the assignments of those columns until one gives the expected rows.
         for choice in islice(product(*choices), MAX_COLUMN_TRIES):
-            places, our_columns, their_columns = zip(*choice, strict=True)
-            ours = self._normalise(list(zip(*our_columns, strict=True)))
-            theirs = self._normalise(list(zip(*their_columns, strict=True)))
-            if len({*places}) == len(places) and Counter(ours) == Counter(theirs):
-                as_expected = dict(zip(zip(*their_columns, strict=True), self.rows, strict=True))
-                if not keeps_order or ours == theirs or self.accepts([as_expected.get(row, row) for row in ours]):
+            indexes, chosen_columns, expected_columns = zip(*choice, strict=True)
+            actual = self._normalise(list(zip(*chosen_columns, strict=True)))
+            expected = self._normalise(list(zip(*expected_columns, strict=True)))
+            if len({*indexes}) == len(indexes) and Counter(actual) == Counter(expected):
+                as_expected = dict(zip(zip(*expected_columns, strict=True), self.rows, strict=True))
+                if not keeps_order or actual == expected or self.accepts([as_expected.get(row, row) for row in actual]):
                     return True
         return False
 
     def explain_difference(self, rows: Rows, is_secret: bool = False) -> str:
-        given = self._normalise(rows)
-        if given and self.rows and len(given[0]) != len(self.rows[0]):
-            return f"{len(given[0])} columns; expected {len(self.rows[0])}"
-        if Counter(given) == Counter(self.rows):
+        actual = self._normalise(rows)
+        if actual and self.rows and len(actual[0]) != len(self.rows[0]):
+            return f"{len(actual[0])} columns; expected {len(self.rows[0])}"
+        if Counter(actual) == Counter(self.rows):
             return "the right rows in another order"
-        return f"{_show(given, is_secret)}; expected {_show(self.rows, self._is_secret)}"
+        return f"{_show(actual, is_secret)}; expected {_show(self.rows, self._is_secret)}"
 
     def _normalise(self, rows: Rows) -> list[ResultRow]:
         if not self._rule.is_official:
@@ -145,7 +151,7 @@ def _round(value: object) -> object:
 
 
 def _round_alike(first: ResultRow, second: ResultRow) -> tuple[ResultRow, ResultRow]:
-    """Read numerals as numbers, and round two columns as the coarser is rounded, but never away a first digit.
+    """Parse numerals as numbers, and round both columns to the coarser one's precision, keeping at least one digit.
 
     A column of integers is not taken as rounded, because integer division is a mistake.
     """
@@ -179,7 +185,10 @@ def _show(rows: Rows, is_secret: bool) -> str:
 
 
 def _group_ties(up: Rows, down: Rows) -> list[Counter[ResultRow]]:
-    """Cut two orders of the same rows wherever both have had the same rows so far. Each piece is one tie."""
+    """Split rows into groups of tied rows, given the result with its ties in ascending and in descending order.
+
+    A group ends wherever both orders have produced the same rows so far.
+    """
     groups: list[Counter[ResultRow]] = []
     unmatched: Counter[ResultRow] = Counter()
     for up_row, down_row in zip(up, down, strict=True):
@@ -194,6 +203,7 @@ def _group_ties(up: Rows, down: Rows) -> list[Counter[ResultRow]]:
 
 
 def _fills_groups(rows: Rows, groups: Sequence[Counter[ResultRow]]) -> bool:
+    """Whether `rows` consist of these groups in turn, in any order within each group."""
     start = 0
     for group in groups:
         end = start + group.total()
@@ -205,13 +215,13 @@ def _fills_groups(rows: Rows, groups: Sequence[Counter[ResultRow]]) -> bool:
 
 def _matches_in_any_column_order(rows: Rows, expected: Rows, keeps_order: bool) -> bool:
     columns = list(zip(*rows, strict=True))
-    wanted = list(zip(*expected, strict=True))
-    if keeps_order or len(rows) != len(expected) or len(columns) != len(wanted):
-        return Counter(columns) == Counter(wanted)
+    expected_columns = list(zip(*expected, strict=True))
+    if keeps_order or len(rows) != len(expected) or len(columns) != len(expected_columns):
+        return Counter(columns) == Counter(expected_columns)
 
-    def extend(chosen: list[ResultRow], left: Counter[ResultRow]) -> bool:
-        if Counter(zip(*chosen, strict=True)) != Counter(zip(*wanted[: len(chosen)], strict=True)):
+    def extend(chosen: list[ResultRow], remaining: Counter[ResultRow]) -> bool:
+        if Counter(zip(*chosen, strict=True)) != Counter(zip(*expected_columns[: len(chosen)], strict=True)):
             return False
-        return not left or any(extend([*chosen, column], left - Counter([column])) for column in left)
+        return not remaining or any(extend([*chosen, column], remaining - Counter([column])) for column in remaining)
 
     return extend([], Counter(columns))

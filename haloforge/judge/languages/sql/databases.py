@@ -1,4 +1,4 @@
-"""Keeps one read-only snapshot of each database in the cache, named after its content, with its changed copies.
+"""Cache one read-only snapshot of each database, named by its content's digest, together with its changed copies.
 
 Every sandbox sees that one folder, so no verdict copies a database, and the owner's file may change during a run.
 """
@@ -38,11 +38,11 @@ MAX_SCRIPT_BYTES = 256 * sandbox.MIB
 _LIMITS = sandbox.Limits(cpu_s=120, wall_s=120, memory_bytes=2048 * sandbox.MIB, output_bytes=1024 * sandbox.MIB)
 _making_copies = threading.Lock()
 _in_use: dict[Path, str] = {}
-"""The digest under which this process first read each database that its owner is writing to."""
+"""For each database that its owner is still writing to: the digest under which this process first read it."""
 
 
 def find_file(name: str, folder: Path) -> Path:
-    """Return the absolute path of a database that is named from `folder`. Raises BadInput if there is nothing."""
+    """Return the absolute path of a database whose `name` is relative to `folder`. Raises BadInput if it is missing."""
     path = Path(os.path.abspath(folder / os.path.expanduser(name.strip().replace("\\", "/"))))
     if not os.path.exists(path):
         engines.refuse_address(name)
@@ -64,7 +64,7 @@ def locate_store() -> Path:
 
 
 def store_database(path: Path) -> tuple[str, Tables]:
-    """Take a snapshot of an SQLite file, or of what an SQL script makes, unless the cache has it.
+    """Take a snapshot of an SQLite file, or of the database that an SQL script creates, unless the cache has it.
 
     A database that is in use is read once by each process, so that all its tasks get the same snapshot.
 
@@ -88,18 +88,19 @@ def _store_version(path: Path) -> str:
     digest = _digest_file(path, version)
     is_in_use = len(version) > 1
     if not has_snapshot(digest):
-        with _staging_folder(locate_store()) as aside:
-            _take_snapshot(path, snapshot := aside / SNAPSHOT, is_in_use)
+        with _staging_folder(locate_store()) as staging:
+            _take_snapshot(path, snapshot := staging / SNAPSHOT, is_in_use)
+            # The owner may have written to the file during the copy.
             if _identify_version(path) != version:
                 if not is_in_use:  # a plain copy may be torn
                     snapshot.unlink()
                     _take_snapshot(path, snapshot, is_in_use := True)
                 digest = _digest_file(snapshot, None)
-            described = _call(f"{INSIDE}:describe_tables", os.fsencode(snapshot), f"cannot read {path}")
-            if not json.loads(described):
+            tables_json = _call(f"{INSIDE}:describe_tables", os.fsencode(snapshot), f"cannot read {path}")
+            if not json.loads(tables_json):
                 raise BadInput(f"the database {path} has no tables")
-            (aside / _TABLES).write_bytes(described)
-            rename_unless_there(aside, locate_store() / digest)
+            (staging / _TABLES).write_bytes(tables_json)
+            rename_unless_there(staging, locate_store() / digest)
     if is_in_use:
         _in_use[path] = digest
     return digest
@@ -113,10 +114,10 @@ def read_values(digest: str) -> list[tuple[str, str, list[str]]]:
 
 
 def find_snapshot(path: str, digest: str) -> Path:
-    """Return the snapshot of a task's database, taken again from `path` if the cache has lost it.
+    """Return the snapshot of a task's database. If the cache has lost it, it is taken again from `path`.
 
     Raises:
-        MissingTool: this machine has neither.
+        MissingTool: this machine has neither the snapshot nor the unchanged file.
     """
     snapshot = locate_store() / digest / SNAPSHOT
     if not snapshot.is_file() and not (Path(path).is_file() and store_database(Path(path))[0] == digest):
@@ -135,11 +136,11 @@ def find_copies(snapshot: Path, query: str = "") -> list[Path]:
     with _making_copies:
         if not folder.is_dir():
             printed = _call(f"{COPIES}:print_copies", request, "cannot make changed copies of the database")
-            with _staging_folder(snapshot.parent) as aside:
+            with _staging_folder(snapshot.parent) as staging:
                 for name, content in map(str.split, printed.decode().splitlines()):
-                    (aside / f"{name}.sqlite").write_bytes(base64.b64decode(content))
-                    (aside / f"{name}.sqlite").chmod(0o444)
-                rename_unless_there(aside, folder)
+                    (staging / f"{name}.sqlite").write_bytes(base64.b64decode(content))
+                    (staging / f"{name}.sqlite").chmod(0o444)
+                rename_unless_there(staging, folder)
     return sorted(folder.iterdir())
 
 
@@ -165,12 +166,12 @@ def finish_transfer(transfer: str, digest: str) -> None:
 @contextmanager
 def _staging_folder(parent: Path) -> Iterator[Path]:
     """Yield a new folder that sandboxes can read. It is deleted unless the caller renames it."""
-    with stop_on_write_error(parent), tempfile.TemporaryDirectory(dir=parent, prefix=".part-") as part:
-        aside = Path(part, "new")
-        aside.mkdir()
-        Path(part).chmod(0o711)
-        aside.chmod(0o755)
-        yield aside
+    with stop_on_write_error(parent), tempfile.TemporaryDirectory(dir=parent, prefix=".part-") as temp_dir:
+        staging = Path(temp_dir, "new")
+        staging.mkdir()
+        Path(temp_dir).chmod(0o711)
+        staging.chmod(0o755)
+        yield staging
 
 
 def _list_files(path: Path) -> list[Path]:
@@ -185,6 +186,7 @@ def _identify_version(path: Path) -> tuple[tuple[int, int, int], ...]:
 
 @lru_cache(maxsize=1024)
 def _digest_file(path: Path, version: object) -> str:
+    """Hash a database with its write-ahead log. `version` only serves as part of the cache key."""
     digest = hashlib.sha256()
     for file in _list_files(path):
         with file.open("rb") as stream:
@@ -239,10 +241,13 @@ def _run_script(path: Path) -> bytes:
 
 
 def _call(function: str, argument: bytes, failure: str) -> bytes:
-    """Return what a function prints in the best sandbox of this machine; a verifier refuses one that is too weak."""
+    """Run a function in this machine's best sandbox, and return what it prints. Raises BadInput if it fails.
+
+    The sandbox's level is not checked here: a verifier refuses one that is too weak.
+    """
     flavour = sandbox.Flavour((INSIDE, COPIES)) if function.startswith(COPIES) else FLAVOUR
-    with sandbox.box({}, _LIMITS, level=sandbox.level(True), mounts=[str(locate_store())], flavour=flavour) as opened:
-        outcome = opened.call(function, argument)
+    with sandbox.box({}, _LIMITS, level=sandbox.level(True), mounts=[str(locate_store())], flavour=flavour) as box:
+        outcome = box.call(function, argument)
     if not outcome.ok:
         last_line = outcome.stderr.decode(errors="replace").strip().rpartition("\n")[2]
         raise BadInput(f"{failure}: {(outcome.ended_by or '').replace('_', ' ') or last_line[:200]}")

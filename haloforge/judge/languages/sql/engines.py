@@ -1,4 +1,4 @@
-"""Recognises the addresses, files and dumps of other database engines, to say plainly that only SQLite runs."""
+"""Recognise the addresses, files and dumps of other database engines, to explain that only SQLite is supported."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ONLY_SQLITE = "haloforge runs only SQLite: copy the tables into an SQLite file, 
 
 
 def is_address(name: str) -> bool:
-    """Whether this is a URL or a connection string. It may hold a password, so it must not be repeated anywhere."""
+    """Whether `name` is a URL or a connection string. That may hold a password, so it must never be printed."""
     return bool(_ADDRESS.search(name)) and not os.path.exists(name)
 
 
@@ -41,5 +41,6 @@ def refuse_other_engine(content: str, name: str) -> None:
 
 
 def _find_engine(text: str) -> str:
-    found = {name: sign.start() for name, signs in _SIGNS.items() if (sign := re.search(signs, text, re.I | re.S))}
-    return min(found, key=found.__getitem__, default="")
+    """Return the engine whose sign comes first in the text, or ""."""
+    positions = {name: sign.start() for name, signs in _SIGNS.items() if (sign := re.search(signs, text, re.I | re.S))}
+    return min(positions, key=positions.__getitem__, default="")

@@ -1,4 +1,4 @@
-"""Finds the query in a model's answer. SQLite's parser says what is one; it runs nothing and sees no database."""
+"""Find the query in a model's answer. SQLite's parser decides what is a query; it runs nothing and sees no data."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from haloforge.judge.answers.turns import remove_thoughts
 from haloforge.judge.languages.sql.text import OPAQUE, mask, split_queries, strip_end
 
 MAX_CHARACTERS = 50_000
-"""A longer answer is searched only in its end."""
+"""Only this many characters at the end of an answer are searched."""
 MAX_STARTS = 400
-"""Among sentences, so many words are tried as a statement's first."""
+"""In prose, at most this many words are tried as the start of a statement."""
 MAX_SEARCHED_CHARACTERS = 5000
-"""A longer statement ends with its paragraph."""
+"""How far the end of a statement in prose is searched for. A longer statement ends with its paragraph."""
 _QUERY = "query"
 _OTHER_STATEMENT = "other statement"
 _UNFINISHED = "unfinished"
@@ -31,10 +31,10 @@ _TAGGED = re.compile(r"<(sql|query|answer|solution)>(.*?)(?:</\1>|\Z)", re.S | r
 _JSON_VALUE = re.compile(
     r"""(?:(?:(?<=":)|(?<=" :))(?=\s*")|(?<=\w':)(?= .(?i:select|with)\b))\s*(["'])(?:\\.|(?!\1)[^\\])*\1""", re.S
 )
-"""A text behind a key, in JSON or in a dict as Python prints it."""
+"""A string value after a key, in JSON or in a printed Python dict."""
 _WORD = re.compile(r"\w+")
-_PAUSE = r"[;。；]|\n\s*|```|\.(?=\s+[A-Z]|[ \t]*\n)|[<\[]/|\*\*"
-"""Where a statement among sentences may end."""
+_POSSIBLE_END = r"[;。；]|\n\s*|```|\.(?=\s+[A-Z]|[ \t]*\n)|[<\[]/|\*\*"
+"""The places where a statement in prose may end."""
 
 
 def extract_query(text: str) -> str:
@@ -45,16 +45,16 @@ def extract_query(text: str) -> str:
         blocks = [tagged[2] for tagged in _TAGGED.finditer(reply)]
     blocks = [block for block in blocks[-MAX_BLOCKS:] if strip_end(block)]
 
-    # The sentences are searched only if no block tries a query.
-    found = [_trim_block(block) for block in reversed(blocks) if _begins_statement(mask(block).split()[0])]
-    if all(_parse(statement) == _OTHER_STATEMENT for statement in found):
-        found += [statement for _, statement in sorted(_search_sentences(reply))[:MAX_BLOCKS]]
-    return strip_end(_choose(found, blocks))
+    # The prose is searched only if no code block attempts a query.
+    candidates = [_trim_block(block) for block in reversed(blocks) if _begins_statement(mask(block).split()[0])]
+    if all(_parse(statement) == _OTHER_STATEMENT for statement in candidates):
+        candidates += [statement for _, statement in sorted(_search_prose(reply))[:MAX_BLOCKS]]
+    return strip_end(_choose(candidates, blocks))
 
 
 @lru_cache(256)
 def _parse(text: str) -> str:
-    """Return what the text's first statement is. SQLite is refused the first thing that it asks to do for it."""
+    """Classify the text's first statement. The authorizer records SQLite's first action, and denies it."""
     actions: list[int] = []
 
     def refuse(action: int, *_: object) -> int:
@@ -84,38 +84,42 @@ def _decode_query(value: re.Match[str]) -> str:
 
 
 def _trim_block(block: str) -> str:
-    """Return the block without the words that follow its statements."""
+    """Return the block without any prose after its statements."""
     end, is_whole = _find_end(f"{block}\n", 0) if _parse(split_queries(block)[-1]) == _INVALID else (0, False)
     return block[:end] if is_whole else block
 
 
-def _search_sentences(reply: str) -> Iterator[tuple[tuple[int, ...], str]]:
-    """Yield the statements among sentences, each behind a key that is lowest for the likeliest."""
+def _search_prose(reply: str) -> Iterator[tuple[tuple[int, ...], str]]:
+    """Yield (sort key, statement) for the statements in prose. The likeliest has the lowest key."""
     reply = f"{reply}\n\n"
     end = 0
     for word in islice((word for word in _WORD.finditer(reply) if _begins_statement(word[0])), MAX_STARTS):
         start = word.start()
-        first = word[0]
+        first_word = word[0]
         before = reply[max(0, start - 80) : start]
-        is_inner = before.upper().rstrip().endswith(("(", "UNION", "UNION ALL", "INTERSECT", "EXCEPT"))
-        if start < end or is_inner or reply.startswith(" the ", word.end()):
+        is_subquery = before.upper().rstrip().endswith(("(", "UNION", "UNION ALL", "INTERSECT", "EXCEPT"))
+        if start < end or is_subquery or reply.startswith(" the ", word.end()):
             continue
+
         end, is_whole = _find_end(reply, start, before[-1:])
-        leads = before.rstrip(" \t")[-1:] in "\n:"
-        if is_whole or first.isupper() or (leads and first.islower()):
+        follows_line_start_or_colon = before.rstrip(" \t")[-1:] in "\n:"
+        if is_whole or first_word.isupper() or (follows_line_start_or_colon and first_word.islower()):
             statement = reply[start : end if is_whole else reply.find("\n\n", start)].partition("```")[0]
-            yield (first.istitle(), not leads, first.islower(), start), statement
+            yield (first_word.istitle(), not follows_line_start_or_colon, first_word.islower(), start), statement
 
 
 def _find_end(text: str, start: int, before: str = "") -> tuple[int, bool]:
-    """Return where the statements at `start` end, and whether they are whole. A quote `before` them ends them too."""
+    """Return where the statements at `start` end, and whether they are complete.
+
+    If `before`, the preceding character, is a quote, the same quote ends them too.
+    """
     quote = rf"(?<=[\w)'\"*]){before}|" if before in ("`", "'", '"') else ""
-    marks = re.compile(f"(?P<pause>{quote}{_PAUSE})|{OPAQUE.pattern}", re.S)
+    marks = re.compile(f"(?P<pause>{quote}{_POSSIBLE_END})|{OPAQUE.pattern}", re.S)
     pauses = (mark for mark in marks.finditer(text, start, start + MAX_SEARCHED_CHARACTERS) if mark["pause"])
 
-    end = first = start
+    end = statement_start = start
     for pause in pauses:
-        statement = text[first : pause.start()]
+        statement = text[statement_start : pause.start()]
         line = text[pause.end() : pause.end() + 400].lstrip().split("\n")[0]
         state = _parse(statement)
         word = "".join(line.split()[:1])
@@ -123,32 +127,32 @@ def _find_end(text: str, start: int, before: str = "") -> tuple[int, bool]:
             break
         end = pause.start()
         if pause[0] == ";" and word and _begins_statement(word) and not word.istitle():
-            first = pause.end()
+            statement_start = pause.end()
         elif state != _UNFINISHED and not (pause[0][0] == "\n" and word and _goes_on(statement, line, word)):
             return end + (pause[0] == ";"), True
     return end, False
 
 
 def _goes_on(statement: str, line: str, word: str) -> bool:
-    """Whether a line, with its first word, belongs to the whole statement before it. A faulty clause does."""
+    """Whether `line`, which starts with `word`, continues the complete statement before it. A faulty clause does."""
     if _parse(f"{statement}\n{line}") != _INVALID:
-        return not (word == "|" or (word == line.strip() and word.istitle()))  # a table, or a heading as an alias
+        return not (word == "|" or (word == line.strip() and word.istitle()))  # a table row, or a heading
     is_clause = _parse(f"{statement}\n{word}") == _UNFINISHED or (word.isupper() and not is_prose(line))
     return is_clause and word.isalpha() and not word.istitle()
 
 
-def _choose(found: Sequence[str], blocks: Sequence[str]) -> str:
-    """Return the first query that is no part of another, preferably with FROM; else the first statement."""
-    flat = {text: " ".join(strip_end(text).lower().split()) for text in (*found, *blocks)}
+def _choose(candidates: Sequence[str], blocks: Sequence[str]) -> str:
+    """Return the first query that is not part of another, preferring one with FROM; else the first statement."""
+    flat = {text: " ".join(strip_end(text).lower().split()) for text in (*candidates, *blocks)}
 
     def is_part(part: str, whole: str) -> bool:
-        before, shared, behind = flat[whole].partition(flat[part])
-        is_unclosed = ";" in whole and ";" not in part  # else it may be a shorter second try
-        is_continued = is_unclosed or any(other in behind for other in flat.values())
-        return bool(shared and ("(" in before or (behind and is_continued)))
+        before, shared, after = flat[whole].partition(flat[part])
+        is_unclosed = ";" in whole and ";" not in part  # otherwise it may be a shorter second attempt
+        is_continued = is_unclosed or any(other in after for other in flat.values())
+        return bool(shared and ("(" in before or (after and is_continued)))
 
-    tries = [text for text in found if _parse(text) != _OTHER_STATEMENT]
-    wholes = [text for text in tries if not any(is_part(text, whole) for whole in tries)] or found
-    queries = [text for text in wholes if _parse(text) == _QUERY]
-    reading = [query for query in queries if "from" in _WORD.findall(mask(query).lower())]
-    return (reading or queries or wholes or [""])[0]
+    attempts = [text for text in candidates if _parse(text) != _OTHER_STATEMENT]
+    outermost = [text for text in attempts if not any(is_part(text, whole) for whole in attempts)] or candidates
+    queries = [text for text in outermost if _parse(text) == _QUERY]
+    with_from = [query for query in queries if "from" in _WORD.findall(mask(query).lower())]
+    return (with_from or queries or outermost or [""])[0]

@@ -1,4 +1,4 @@
-"""Runs in the sandbox: queries, a database's script, and the reading of its tables. It never sees expected rows."""
+"""The code that runs in the sandbox: queries, SQL scripts, and reading a schema. It never sees the expected rows."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ NO_MEMORY = "no memory"
 
 MAX_VALUE_BYTES = 64 << 20
 
-# Prompts show texts up to this length, from so many first rows of each table, and of so many distinct ones in all.
+# Limits on the values that prompts show: their length, the rows scanned per table, and the distinct values in all.
 MAX_SHOWN_CHARACTERS = 40
 SCANNED_ROWS = 100_000
 MAX_INDEXED_VALUES = 1_000_000
@@ -32,7 +32,7 @@ def open_database(path: str) -> sqlite3.Connection:
     """Open a snapshot so that nothing can be written or attached."""
     escaped = path.replace("%", "%25").replace("?", "%3F").replace("#", "%23")
     connection = sqlite3.connect(f"file:{escaped}?immutable=1", uri=True, isolation_level=None)
-    connection.text_factory = lambda text: text.decode(errors="ignore")  # as Spider's grader, whose databases need it
+    connection.text_factory = lambda text: text.decode(errors="ignore")  # like Spider's grader; its databases need it
     connection.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
     connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)
     connection.execute("PRAGMA temp_store = MEMORY")
@@ -44,16 +44,16 @@ def quote_name(name: str) -> str:
 
 
 def run_queries(argument: bytes) -> None:
-    """Print a line of JSON for each [database, query, expected number of rows or null] of `jobs`, once it has run.
+    """Run each job, [database, query, expected row count or null], and print its result as a line of JSON.
 
-    The jobs behind a result that cannot be the expected one are left out.
+    Once a result cannot be the expected one, the remaining jobs are skipped.
     """
     request = json.loads(argument)
     for number, (path, query, count) in enumerate(request["jobs"]):
         connection = open_database(path)
         if request["backwards"]:
             connection.execute("PRAGMA reverse_unordered_selects = ON")
-        # Numbers are rounded outside, which may turn several rows into one.
+        # Allow extra rows: numbers are rounded outside the sandbox, which may merge several rows into one.
         result = _run_query(connection, query, None if count is None else 2 * count + 100, request["duplicates"])
         connection.close()
         print(_ENCODER.encode(result), flush=True)
@@ -62,13 +62,11 @@ def run_queries(argument: bytes) -> None:
     os._exit(0)  # Python's own clean-up costs more than the queries
 
 
-def _run_query(
-    connection: sqlite3.Connection, query: str, most_rows: int | None, duplicates: bool
-) -> dict[str, object]:
+def _run_query(connection: sqlite3.Connection, query: str, max_rows: int | None, duplicates: bool) -> dict[str, object]:
     actions: set[int] = set()
     denied: list[int] = []
     started: list[str] = []
-    read: set[str] = set()
+    columns_read: set[str] = set()
 
     def authorise(action: int, first: str | None, second: str | None, *_: object) -> int:
         # Only the first action shows what the statement is: virtual tables run statements of their own.
@@ -77,7 +75,7 @@ def _run_query(
             denied.append(action)
         actions.add(action)
         if action == sqlite3.SQLITE_READ:
-            read.add(_name_column(first or "", second or ""))
+            columns_read.add(_name_column(first or "", second or ""))
         return sqlite3.SQLITE_DENY if denied else sqlite3.SQLITE_OK
 
     connection.set_authorizer(authorise)
@@ -91,8 +89,8 @@ def _run_query(
                 rows.append(row)
                 if not duplicates:
                     seen.add(row)
-            if most_rows is not None and len(rows) > most_rows:
-                return {"failure": TOO_MANY_ROWS, "error": f"more than {most_rows} rows"}
+            if max_rows is not None and len(rows) > max_rows:
+                return {"failure": TOO_MANY_ROWS, "error": f"more than {max_rows} rows"}
     except MemoryError:
         return {"failure": NO_MEMORY, "error": "out of memory"}
     except (sqlite3.Error, ValueError) as e:
@@ -100,8 +98,8 @@ def _run_query(
             return {"failure": FORBIDDEN, "error": str(e)}
         return {"failure": FAILED if started else INVALID, "error": str(e)}
 
-    reads_a_secret = any(hide_secrets("whatever it holds", column) == HIDDEN for column in read)
-    return {"rows": rows, "reads_a_table": bool(read), "reads_a_secret": reads_a_secret}
+    reads_a_secret = any(hide_secrets("whatever it holds", column) == HIDDEN for column in columns_read)
+    return {"rows": rows, "reads_a_table": bool(columns_read), "reads_a_secret": reads_a_secret}
 
 
 def run_script(script: bytes) -> None:
@@ -139,7 +137,7 @@ def describe_tables(path: bytes) -> None:
 def print_values(path: bytes) -> None:
     """Print, as JSON, [table, column, its short texts with the commonest first] for each column.
 
-    Left out are addresses, secrets, a column that has mostly secrets, and a row that names one, as settings do.
+    Skipped are URLs, secrets, columns of mostly secrets, and rows that name a secret, as in a table of settings.
     """
     connection = open_database(path.decode())
     columns = []
@@ -172,20 +170,22 @@ def print_values(path: bytes) -> None:
 
 
 def _name_column(table: str, column: str) -> str:
-    """Return the name by which a column is judged. In a table such as `api_keys`, `value` says too little."""
+    """Return the name that decides whether a column is secret. For `api_keys.value`, that is the table's name."""
     return table.removesuffix("s") if column.lower() in ("key", "value", "code") else column
 
 
 def list_objects(connection: sqlite3.Connection, *kinds: str) -> list[tuple[str, str]]:
     """Return name and definition of the tables, views or indexes, without those that SQLite keeps for itself."""
-    found = connection.execute("SELECT type, name, sql FROM sqlite_master WHERE sql IS NOT NULL").fetchall()
-    virtual = [name for _, name, sql in found if sql.upper().startswith("CREATE VIRTUAL")]
+    objects = connection.execute("SELECT type, name, sql FROM sqlite_master WHERE sql IS NOT NULL").fetchall()
+    virtual = [name for _, name, sql in objects if sql.upper().startswith("CREATE VIRTUAL")]
     shadows = ("data", "idx", "content", "docsize", "config", "segments", "segdir", "stat", "node", "rowid", "parent")
     hidden = {f"{name}_{shadow}" for name in virtual for shadow in shadows}
     return [
-        (name, sql) for kind, name, sql in found if kind in kinds and not (name in hidden or name.startswith("sqlite_"))
+        (name, sql)
+        for kind, name, sql in objects
+        if kind in kinds and not (name in hidden or name.startswith("sqlite_"))
     ]
 
 
-# What SQLite sets up on first use is then there in every sandbox.
+# A warm-up query: SQLite's first-use set-up is then done once, and not in every sandbox.
 _run_query(open_database(":memory:"), "SELECT COUNT(*) FROM sqlite_master", None, False)

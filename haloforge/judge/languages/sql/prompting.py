@@ -1,6 +1,6 @@
-"""The text that stands before a question to a database: its tables, and some of its values.
+"""Write the part of a prompt that precedes a question: the database's tables and some of its values.
 
-What all questions share comes first, so that engine and trainer compute it once. The text is one paragraph.
+The text that all questions share comes first, so that engine and trainer compute that prefix once. It is one paragraph.
 """
 
 from __future__ import annotations
@@ -48,9 +48,9 @@ def build_sql_prompt(
     Raises:
         BadInput: the database cannot be read, or lacks one of the tables.
     """
-    digest, found = databases.store_database(databases.find_file(os.fspath(database), Path()))
-    asked = add_hint(question, hint)
-    return describe_database(digest, choose_tables(found, tables), asked, values) + asked
+    digest, all_tables = databases.store_database(databases.find_file(os.fspath(database), Path()))
+    full_question = add_hint(question, hint)
+    return describe_database(digest, choose_tables(all_tables, tables), full_question, values) + full_question
 
 
 def add_hint(question: str, *hints: str | None) -> str:
@@ -69,8 +69,8 @@ def describe_database(digest: str, tables: Tables, question: str, values: bool |
     """Return the paragraph before a question.
 
     Args:
-        values: whether values are shown. None is the text of release 0.2, whose digest stored runs hold: it has no
-            values, no reminder, and no quotes around keywords.
+        values: whether values are shown. None gives the text of release 0.2, whose digest is stored in older runs: it
+            has no values, no reminder, and no quotes around keywords.
     """
     if values is None:
         return "\n".join([SCHEMA_HEAD, *_format_tables(tables, _quote_unless_word)]) + "\n\n"
@@ -87,7 +87,7 @@ def _choose_examples(digest: str, tables: Tables) -> list[_Value]:
     """Return the commonest texts of some columns, in the schema's order."""
     columns = {(table, column): texts for table, column, texts in databases.read_values(digest) if table in tables}
 
-    # Where not all fit, categories come before names, which a question spells out.
+    # If not all columns fit, prefer categories (few distinct texts) to names, which a question spells out anyway.
     fewest_texts_first = sorted(columns, key=lambda place: len(columns[place]))
     shown = set(fewest_texts_first[:MAX_EXAMPLE_COLUMNS])
 
@@ -99,7 +99,7 @@ def _choose_examples(digest: str, tables: Tables) -> list[_Value]:
 
 
 def has_schema(text: str, tables: Tables) -> bool:
-    """Whether the text defines a table, or has a table's name before a bracket or colon, and half of its columns."""
+    """Whether the text has a CREATE TABLE, or a table's name before a bracket or colon plus half of its columns."""
     text = text.lower()
     if SCHEMA_HEAD.lower() in text or re.search(r"\bcreate\s+table\b[^(\n]*\(", text):
         return True
@@ -119,17 +119,17 @@ def _quote_unless_word(name: str) -> str:
 
 @lru_cache(maxsize=1 << 16)
 def _quote_if_needed(name: str) -> str:
-    """Quote a name unless SQLite takes it bare, as it does many of its keywords."""
+    """Quote a name unless SQLite accepts it unquoted, as it does many of its keywords."""
     bare = _quote_unless_word(name)
     quoted = quote_name(name)
 
     # Some keywords parse but mean something else, as CURRENT_DATE does, so the value must come back too.
     with closing(sqlite3.connect(":memory:")) as connection:
         try:
-            found = connection.execute(f"SELECT {bare} FROM (SELECT 7 AS {quoted}) AS {bare}").fetchone()
+            row = connection.execute(f"SELECT {bare} FROM (SELECT 7 AS {quoted}) AS {bare}").fetchone()
         except sqlite3.Error:
             return quoted
-    return bare if found == (7,) else quoted
+    return bare if row == (7,) else quoted
 
 
 def _format_tables(tables: Tables, quote: Callable[[str], str]) -> list[str]:
@@ -191,8 +191,8 @@ def _match_values(digest: str, tables: Tables, question: str) -> list[_Value]:
             span = slice(start, start + length)
             if not any(is_free[span]):
                 continue
-            found = [value for value in index.get(words[span], ()) if is_meant(value)]
-            if found:
-                matches += found
+            values = [value for value in index.get(words[span], ()) if is_meant(value)]
+            if values:
+                matches += values
                 is_free[span] = [False] * length
     return list(dict.fromkeys(matches))[:MAX_MATCHES]

@@ -31,7 +31,7 @@ _SUFFIXES = (".sqlite", ".sqlite3", ".db", ".db3", ".sql")
 
 
 def is_sql_row(row: Row) -> bool:
-    """Whether the row is a question to a database. A `database` that only names a kind of database makes none."""
+    """Whether the row is an SQL task. A `database` field that only names a kind of database does not make it one."""
     if row.get("tests_kind"):
         return bool(row["tests_kind"] == KIND)
 
@@ -86,8 +86,10 @@ def add_sql_fields(task: Task, row: Row, folder: Path) -> Task:
     reference, *others = queries or [""]
     expected = _parse_expected_rows(row.get("expected_rows"))
     if not reference and not expected:
-        has = ", ".join(map(repr, row))
-        raise BadInput(f'the row has no right answer: add "reference" (a query) or "expected_rows"; it has {has}')
+        field_names = ", ".join(map(repr, row))
+        raise BadInput(
+            f'the row has no right answer: add "reference" (a query) or "expected_rows"; it has {field_names}'
+        )
 
     path = find_database(row, folder)
     digest, tables = store_database(path)
@@ -107,7 +109,7 @@ def add_sql_fields(task: Task, row: Row, folder: Path) -> Task:
 
 
 def _add_schema(task: Task, row: Row, digest: str, tables: Tables) -> str:
-    """Return the task's text behind a description of the database, unless the conversation has one."""
+    """Return the task's text, preceded by a description of the database unless the conversation has one."""
     conversation = "\n".join([*(turn.text for turn in task.before), task.text])
     if not task.text.strip() or prompting.has_schema(conversation, tables):
         return task.text
@@ -173,12 +175,12 @@ def find_database(row: Row, folder: Path) -> Path:
     Raises:
         BadInput: there is no such file.
     """
-    named = read_text_field(row, "database")
-    name = read_text_field(row, "db_id")
-    if not named and not name:
+    database = read_text_field(row, "database")
+    db_id = read_text_field(row, "db_id")
+    if not database and not db_id:
         raise BadInput('the row has no "database": the path of an SQLite file or an SQL script, from the task file')
-    path = find_file(named or ".", folder)
-    return _find_in_folder(path, name) if name and path.is_dir() else path
+    path = find_file(database or ".", folder)
+    return _find_in_folder(path, db_id) if db_id and path.is_dir() else path
 
 
 def _find_in_folder(folder: Path, name: str) -> Path:
@@ -196,7 +198,7 @@ def _find_in_folder(folder: Path, name: str) -> Path:
 
 @lru_cache(maxsize=16)
 def _list_database_folders(folder: Path, version: int) -> list[Path]:
-    """Args: version: only a key of the cache, so that a changed folder is read again."""
+    """List the folders that may hold a set's databases. `version` only serves as part of the cache key."""
     return [folder, *sorted(folder.glob("*database*")), *sorted(folder.glob("*database*/*databases"))]
 
 
@@ -210,7 +212,7 @@ def format_sql_fields(task: Task) -> Row:
 
 
 def rebase_database(row: Row, folder: Path, file: Path) -> Row:
-    """Return a row that was read in `folder` as a row of `file`: the path of its database begins where that file is."""
+    """Return the row, read in `folder`, with its database's path made relative to the folder of `file`."""
     with suppress(BadInput):  # rows to fine-tune on may name a database that is not here
         if is_sql_row(row):
             return {**row, "database": os.path.relpath(find_database(row, folder).resolve(), file.parent.resolve())}

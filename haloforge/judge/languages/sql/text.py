@@ -1,4 +1,4 @@
-"""Reads and rewrites the text of a query without parsing it: only literals, comments and parentheses are known."""
+"""Inspect and rewrite a query's text without parsing it. Only literals, comments and parentheses are recognised."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 
 OPAQUE = re.compile(r"""(--[^\n]*|/\*.*?(?:\*/|\Z))|'[^']*'?|"[^"]*"?|`[^`]*`?|\[[^\]]*\]?""", re.S)
+"""A comment (group 1), a string literal or a quoted name."""
 _CLAUSES = re.compile(r"[()]|\border\s+by\b|\blimit\b", re.I)
 _LITERAL = re.compile(r"(?:'[^']*')+|\b\d+(?:\.\d+)?\b", re.A)
 _QUOTED_NAME = re.compile(r'"(\w[^"`]*)"')
@@ -18,30 +19,31 @@ _CLOCK = re.compile(
     r"""\s*(?:(?:,\s*)?['"]now['"]|(?=\)))""",
     re.I,
 )
+"""A use of the current time: CURRENT_DATE and the like, or a call with 'now' or without a time argument."""
 
 
 def mask(query: str) -> str:
     """Return a text of the same length, with spaces for comments and # for literals and quoted names."""
-    return OPAQUE.sub(lambda found: (" " if found[1] else "#") * len(found[0]), query)
+    return OPAQUE.sub(lambda match: (" " if match[1] else "#") * len(match[0]), query)
 
 
 def strip_end(query: str) -> str:
-    """Return the query without the semicolons and comments behind it."""
+    """Return the query without trailing semicolons and comments."""
     return query[: len(mask(query).rstrip("; \t\r\n"))].strip()
 
 
 def split_queries(text: str) -> list[str]:
     """Split a text at the semicolons between its queries."""
-    return [query for found in re.finditer("[^;]+", mask(text)) if (query := strip_end(text[slice(*found.span())]))]
+    return [query for match in re.finditer("[^;]+", mask(text)) if (query := strip_end(text[slice(*match.span())]))]
 
 
 def list_literals(query: str) -> list[str]:
-    """List the texts and numbers in a query, as it writes them."""
+    """List the string and number literals of a query, as they are written."""
     return list(dict.fromkeys(_LITERAL.findall(query)))
 
 
 def names_differently(query: str, other: str, question: str) -> bool:
-    """Whether one query uses a name and the other a code instead, and the question gives both."""
+    """Whether each query has a literal from the question that the other lacks, such as a name instead of a code."""
 
     def read_values(sql: str) -> set[str]:
         return {literal.strip("'").replace("''", "'") for literal in list_literals(sql)}
@@ -49,19 +51,19 @@ def names_differently(query: str, other: str, question: str) -> bool:
     def is_any_in_question(values: set[str]) -> bool:
         return any(value and re.search(rf"(?<!\w){re.escape(value)}(?!\w)", question) for value in values)
 
-    ours = read_values(query)
-    theirs = read_values(other)
-    return is_any_in_question(ours - theirs) and is_any_in_question(theirs - ours)
+    query_values = read_values(query)
+    other_values = read_values(other)
+    return is_any_in_question(query_values - other_values) and is_any_in_question(other_values - query_values)
 
 
 def pin_clock(query: str, now: str) -> str:
     """Return the query with a fixed time wherever it reads the clock."""
     masked = mask(query)
 
-    def pin(found: re.Match[str]) -> str:
-        keyword, call = found.groups()
-        if masked[found.start()] != query[found.start()]:
-            return found[0]
+    def pin(match: re.Match[str]) -> str:
+        keyword, call = match.groups()
+        if masked[match.start()] != query[match.start()]:
+            return match[0]
         if keyword:
             return f"{keyword.lower().replace('timestamp', 'datetime')}('{now}')"
         return f"{call}{'' if call.endswith('(') else ', '}'{now}'"
@@ -70,18 +72,18 @@ def pin_clock(query: str, now: str) -> str:
 
 
 def quote_names_strictly(query: str) -> str:
-    """Return the query with backticks for the double quotes that stand where a column is meant.
+    """Replace double quotes with backticks wherever they must mean a column.
 
-    SQLite takes an unknown name in double quotes for a text, and so runs a misspelt query. It refuses one in backticks.
+    SQLite reads an unknown name in double quotes as a string, and so runs a misspelt query. In backticks it is refused.
     """
     masked = mask(query)
-    for found in re.finditer("#+", masked):
-        before = masked[: found.start()]
-        after = masked[found.end() :]
+    for match in re.finditer("#+", masked):
+        before = masked[: match.start()]
+        after = masked[match.end() :]
         is_listed = before.rstrip().endswith(",") and before.count("(") == before.count(")")
         is_column = is_listed or _BEFORE_COLUMN.search(before) or _AFTER_COLUMN.match(after)
-        if is_column and (name := _QUOTED_NAME.fullmatch(query, *found.span())) and not after.lstrip().startswith("||"):
-            query = f"{query[: found.start()]}`{name[1]}`{query[found.end() :]}"
+        if is_column and (name := _QUOTED_NAME.fullmatch(query, *match.span())) and not after.lstrip().startswith("||"):
+            query = f"{query[: match.start()]}`{name[1]}`{query[match.end() :]}"
     return query
 
 
@@ -95,9 +97,9 @@ def has_order(query: str) -> bool:
 
 
 def break_ties(query: str, columns: int) -> list[str]:
-    """Return the query twice, with its ties sorted upwards and downwards, or nothing if it does not sort.
+    """Return two variants of the query, with ties in ascending and in descending order, or [] if it does not sort.
 
-    Where the two results differ, the query leaves the choice to the database.
+    Where their results differ, the query leaves the order to the database.
 
     Args:
         columns: how many columns its result has.
@@ -119,15 +121,15 @@ def break_ties(query: str, columns: int) -> list[str]:
 def _find_sort_ends(query: str) -> Iterator[tuple[int, int]]:
     """Yield (end, depth) of each ORDER BY that decides the result: the outermost one, and those before a LIMIT."""
     is_sorting = [False]
-    for found in _CLAUSES.finditer(mask(query)):
-        word = found[0].lower()
+    for match in _CLAUSES.finditer(mask(query)):
+        word = match[0].lower()
         if word == "(":
             is_sorting.append(False)
         elif word == ")":
             is_sorting = is_sorting[:-1] or [False]
         else:
             if word == "limit" and is_sorting[-1]:
-                yield found.start(), len(is_sorting) - 1
+                yield match.start(), len(is_sorting) - 1
             is_sorting[-1] = word != "limit"
     if is_sorting[0]:
         yield len(query), 0
@@ -137,6 +139,6 @@ def rewrite_for_spider(query: str) -> str:
     """Return the query as Spider's grader runs it: without DISTINCT, with `> =` joined, and in the year 2020."""
     query = re.sub(r"([<>!]) =", r"\1=", query)
     query = re.sub(r"year\s*\(\s*curdate\s*\(\s*\)\s*\)", "2020", query, flags=re.I)
-    for found in reversed([*re.finditer(r"\bdistinct\b", mask(query), re.I)]):
-        query = query[: found.start()] + query[found.end() :]
+    for match in reversed([*re.finditer(r"\bdistinct\b", mask(query), re.I)]):
+        query = query[: match.start()] + query[match.end() :]
     return query

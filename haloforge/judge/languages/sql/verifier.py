@@ -36,7 +36,7 @@ from haloforge.judge.verifiers.reference_runs import run_reference_once
 REMEMBERED_TASKS = 4096
 MAX_RESULT_BYTES = 64 * MIB
 SCANNED_BYTES_PER_S = 50 * MIB
-"""Any answer gets the time to read the database at this rate, because it may miss an index that the reference uses."""
+"""Every answer gets time to scan the whole database at this rate, as it may miss an index that the reference uses."""
 _FAILURES = {
     inside.INVALID: (r.COMPILE_ERROR, "is not valid on this database"),
     inside.FAILED: (r.RUNTIME_ERROR, "fails"),
@@ -65,12 +65,12 @@ class _Checks:
 
     rule: Rule
     expected: dict[Path, Expected] = field(default_factory=dict)
-    """The database itself comes first, then the copies on which the task makes sense."""
+    """The expected result on each database: first the original, then the copies on which the task makes sense."""
     reference_s: float | None = None
     fault: str = ""
-    """Why no answer can be judged by it."""
+    """Why no answer can be judged against this reference, or ""."""
     must_read: bool = False
-    """A query that reads no table is refused, since there may be no copy that tells it from the reference."""
+    """Whether a query that reads no table is refused, since the copies might not tell it from the reference."""
 
 
 def is_sql_task(task: Task) -> bool:
@@ -94,11 +94,12 @@ class SqlVerifier(Verifier):
         reference_floor_s: float = r.REFERENCE_FLOOR_S,
         **common: Any,
     ) -> None:
-        """
+        """Create the verifier.
+
         Args:
             copies: false compares results on the database alone, which is plain execution accuracy.
-            reference_multiple, reference_floor_s: an answer may take so many times as long as the reference, and at
-                least so many CPU seconds.
+            reference_multiple: an answer may take this many times the reference's CPU seconds.
+            reference_floor_s: the minimum of that limit.
             common: see Verifier.
         """
         super().__init__(max_workers, **common)
@@ -108,7 +109,7 @@ class SqlVerifier(Verifier):
         self.reference_floor_s = reference_floor_s
         self._remember_checks = lru_cache(REMEMBERED_TASKS)(self._make_checks)
         self._idle = IdleSandboxes()
-        """Each query has a process of its own, so a sandbox serves again if its last run left no trace."""
+        """Each query runs in its own process, so a sandbox is reused if its last run left no trace."""
         weakref.finalize(self, self._idle.close)
 
     def check(self, prompts: Sequence[Task]) -> None:
@@ -168,30 +169,33 @@ class SqlVerifier(Verifier):
         snapshot, original = next(iter(checks.expected.items()))
         limit_s, metadata = self._choose_time_limit(task, checks, snapshot)
         limits = self._make_limits(limit_s, task.memory_mb)
-        run = _rewrite(query, task.compare, snapshot)
+        rewritten_query = _rewrite(query, task.compare, snapshot)
 
-        keeps_names = text.names_differently(query, task.reference or "", task.subject)
-        judging = checks.expected
-        if keeps_names:
-            judging = {path: expected for path, expected in judging.items() if RENAMED not in path.name}
-        jobs = [(path, run, len(expected.rows)) for path, expected in judging.items()]
-        with self.turns, self._idle.borrow(self.level, (str(snapshot.parents[1]),), databases.FLAVOUR) as opened:
-            results, cpu_s = _run_queries(opened, jobs, checks.rule, limits)
+        # A query may identify a row by name where the reference uses a code. Swapping texts would break that match.
+        skips_renamed_copies = text.names_differently(query, task.reference or "", task.subject)
+        expected_by_path = checks.expected
+        if skips_renamed_copies:
+            expected_by_path = {
+                path: expected for path, expected in expected_by_path.items() if RENAMED not in path.name
+            }
+        jobs = [(path, rewritten_query, len(expected.rows)) for path, expected in expected_by_path.items()]
+        with self.turns, self._idle.borrow(self.level, (str(snapshot.parents[1]),), databases.FLAVOUR) as box:
+            results, cpu_s = _run_queries(box, jobs, checks.rule, limits)
             if results[-1].status == r.TIMEOUT and not _find_failure(results[0], original).status:
                 limits = self._make_limits(len(jobs) * limit_s, task.memory_mb)  # the limit is for one database
-                results, cpu_s = _run_queries(opened, jobs, checks.rule, limits)
+                results, cpu_s = _run_queries(box, jobs, checks.rule, limits)
 
-        # Databases count as passed up to the first failure. Later ones only decide about the lenient verdict.
+        # Databases count as passed up to the first failure. Later ones only affect the lenient verdict.
         keeps_order = task.compare == "ordered" or asks_for_order(task.subject)
         failure = _QueryResult()
         passed = 0
         is_lenient = True
-        for result, (path, expected) in zip(results, judging.items(), strict=True):
+        for result, (path, expected) in zip(results, expected_by_path.items(), strict=True):
             is_excused = path != snapshot and _misses_rightly(result, expected, original, THINNED in path.name)
-            found = result if is_excused else _find_failure(result, expected)
-            failure = failure if failure.status else found
+            checked = result if is_excused else _find_failure(result, expected)
+            failure = failure if failure.status else checked
             passed += not failure.status
-            if found.status and (result.status or not expected.resembles(result.rows, keeps_order)):
+            if checked.status and (result.status or not expected.resembles(result.rows, keeps_order)):
                 is_lenient = False
                 break
 
@@ -201,18 +205,18 @@ class SqlVerifier(Verifier):
             where = ""
             is_lenient = False
 
-        right = "the expected rows" + (f", also on {passed - 1} changed copies" if passed > 1 else "")
+        success_details = "the expected rows" + (f", also on {passed - 1} changed copies" if passed > 1 else "")
         status = failure.status or r.PASSED
         metadata |= {"language": "sql", "right_on_database": passed > 0, "lenient": is_lenient}
         return VerifyResult(
             success=status == r.PASSED,
-            reward=rewards.tests(status, passed, len(judging)),
-            details=make_printable(f"the query {where}{failure.details}") if failure.status else right,
+            reward=rewards.tests(status, passed, len(expected_by_path)),
+            details=make_printable(f"the query {where}{failure.details}") if failure.status else success_details,
             error=failure.error and make_printable(failure.error),
             metadata=metadata | ({"ended_by": WALL_LIMIT} if failure.was_idle else {}),
             status=status,
             passed=passed,
-            total=len(judging),
+            total=len(expected_by_path),
             cpu_s=cpu_s,
             level=self.level,
             trust="output",
@@ -224,21 +228,23 @@ class SqlVerifier(Verifier):
         if (database := task.database) is None:
             return [_Checks(Rule(), fault="the task has no database")]
         references = [(task.reference or "", task.tests), *((other, "") for other in database.other_references)]
-        made = [
-            self._remember_checks(database.path, database.digest, reference, listed, task.compare, task.memory_mb)
-            for reference, listed in references
+        all_checks = [
+            self._remember_checks(
+                database.path, database.digest, reference, expected_rows, task.compare, task.memory_mb
+            )
+            for reference, expected_rows in references
         ]
-        return made[:1] + [checks for checks in made[1:] if not checks.fault]
+        return all_checks[:1] + [checks for checks in all_checks[1:] if not checks.fault]
 
     def _make_checks(
-        self, path: str, digest: str, reference: str, listed: str, compare: str | None, memory_mb: int | None
+        self, path: str, digest: str, reference: str, expected_rows: str, compare: str | None, memory_mb: int | None
     ) -> _Checks:
-        """Run the reference. `listed` is the row's expected_rows as JSON, or empty."""
+        """Run the reference. `expected_rows` is the row's field of that name as JSON, or empty."""
         snapshot = databases.find_snapshot(path, digest)
         query = _rewrite(text.strip_end(reference), compare, snapshot)
         rule = find_rule(compare, query)
         if not reference:
-            return _Checks(rule, {snapshot: Expected(_parse_rows(json.loads(listed)), rule)}, must_read=True)
+            return _Checks(rule, {snapshot: Expected(_parse_rows(json.loads(expected_rows)), rule)}, must_read=True)
         if text.calls(query, "random", "randomblob"):
             return _Checks(rule, fault="its reference gives random rows")
 
@@ -246,47 +252,61 @@ class SqlVerifier(Verifier):
         query = query if rule.is_official else text.quote_names_strictly(query)
         try:
             copies = databases.find_copies(snapshot) if self.copies and not rule.is_official else []
-            expected, first, reference_s = self._run_reference(snapshot, [snapshot, *copies], query, rule, limits)
-            if first.status:
-                raise BadInput(f"its reference {': '.join(filter(None, (first.details, first.error)))}")
+            expected, original_result, reference_s = self._run_reference(
+                snapshot, [snapshot, *copies], query, rule, limits
+            )
+            if original_result.status:
+                raise BadInput(
+                    f"its reference {': '.join(filter(None, (original_result.details, original_result.error)))}"
+                )
+
+            # A generic sample may lack the rows that the query is about. Then sample again for this query.
             original = expected.pop(snapshot)
-            lacks_its_rows = 2 * sum(not is_empty(on_copy.rows) for on_copy in expected.values()) < len(copies)
-            if lacks_its_rows and SAMPLE in copies[0].name and not is_empty(original.rows):
+            is_mostly_empty = 2 * sum(not is_empty(on_copy.rows) for on_copy in expected.values()) < len(copies)
+            if is_mostly_empty and SAMPLE in copies[0].name and not is_empty(original.rows):
                 expected = self._run_reference(snapshot, databases.find_copies(snapshot, query), query, rule, limits)[0]
         except BadInput as e:
             return _Checks(rule, fault=make_printable(str(e)))
 
-        if listed and not original.accepts(_parse_rows(json.loads(listed))):
+        if expected_rows and not original.accepts(_parse_rows(json.loads(expected_rows))):
             return _Checks(rule, fault="its reference does not give its expected_rows")
         chosen = {snapshot: original} | _choose_copies(original, expected, query)
-        return _Checks(rule, chosen, reference_s, must_read=bool(copies) and first.reads_a_table)
+        return _Checks(rule, chosen, reference_s, must_read=bool(copies) and original_result.reads_a_table)
 
     def _run_reference(
         self, snapshot: Path, paths: Sequence[Path], query: str, rule: Rule, limits: Limits
     ) -> tuple[dict[Path, Expected], _QueryResult, float]:
-        """Return what is expected where the query works, its result on the first database, and its CPU seconds."""
-        with self.turns, self._idle.borrow(self.level, (str(snapshot.parents[1]),), databases.FLAVOUR) as opened:
-            run = partial(_run_queries, opened, rule=rule, limits=limits, reference_of=self)
-            plain, cpu_s = run([(path, query, None) for path in paths])
-            rows = {path: result.rows for path, result in zip(paths, plain, strict=True) if not result.status}
-            columns = next((len(found[0]) for found in rows.values() if found), 1)
+        """Run the reference on these databases.
+
+        Returns:
+            What is expected on each one where it works, its result on the first one, and its CPU seconds.
+        """
+        with self.turns, self._idle.borrow(self.level, (str(snapshot.parents[1]),), databases.FLAVOUR) as box:
+            run = partial(_run_queries, box, rule=rule, limits=limits, reference_of=self)
+            results, cpu_s = run([(path, query, None) for path in paths])
+            rows = {path: result.rows for path, result in zip(paths, results, strict=True) if not result.status}
+
+            # Run it again with its ties broken both ways, and with reversed scans, to see what it leaves undetermined.
+            columns = next((len(result_rows[0]) for result_rows in rows.values() if result_rows), 1)
             variants = [] if rule.is_official else text.break_ties(query, columns)
-            tied, _ = run([(path, variant, None) for path in rows for variant in variants])
+            tie_results, _ = run([(path, variant, None) for path in rows for variant in variants])
             copies = [path for path in rows if path != snapshot]
-            turned, _ = run([(path, query, None) for path in copies], backwards=True)
+            reverse_scans, _ = run([(path, query, None) for path in copies], backwards=True)
 
         expected = {}
-        backwards = {path: result.rows for path, result in zip(copies, turned, strict=True)}
-        for number, (path, found) in enumerate(rows.items()):
-            pair = [result.rows for result in tied[2 * number : 2 * number + 2] if not result.status]
+        backwards = {path: result.rows for path, result in zip(copies, reverse_scans, strict=True)}
+        for number, (path, result_rows) in enumerate(rows.items()):
+            pair = [result.rows for result in tie_results[2 * number : 2 * number + 2] if not result.status]
             ties = pair if len(pair) == 2 else ()
-            expected[path] = Expected(found, rule, ties, backwards.get(path, found), plain[0].reads_a_secret)
-        return expected, plain[0], cpu_s
+            expected[path] = Expected(
+                result_rows, rule, ties, backwards.get(path, result_rows), results[0].reads_a_secret
+            )
+        return expected, results[0], cpu_s
 
     def _choose_time_limit(self, task: Task, checks: _Checks, snapshot: Path) -> tuple[float, dict[str, Any]]:
         scan_s = snapshot.stat().st_size / SCANNED_BYTES_PER_S
-        if (given := task.time_limit_s or checks.rule.time_limit_s) or checks.reference_s is None:
-            return given or max(self.cpu_s, scan_s), {}
+        if (fixed_limit_s := task.time_limit_s or checks.rule.time_limit_s) or checks.reference_s is None:
+            return fixed_limit_s or max(self.cpu_s, scan_s), {}
         return compute_reference_limit(checks.reference_s, self.reference_multiple, max(self.reference_floor_s, scan_s))
 
     def _make_limits(self, cpu_s: float, memory_mb: int | None) -> Limits:
@@ -295,7 +315,7 @@ class SqlVerifier(Verifier):
 
 
 def _rewrite(query: str, compare: str | None, snapshot: Path) -> str:
-    """Return the query as it is run. Its clock stands at the time of the snapshot."""
+    """Return the query as it is run, with the current time fixed at the snapshot's."""
     query = text.pin_clock(query, time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(snapshot.stat().st_mtime)))
     return text.rewrite_for_spider(query) if compare == SPIDER else query
 
@@ -312,17 +332,17 @@ def _choose_copies(original: Expected, copies: dict[Path, Expected], reference: 
 
 
 def _misses_rightly(result: _QueryResult, expected: Expected, original: Expected, is_thinned: bool) -> bool:
-    """Whether the reference finds nothing on a copy, and the answer does as a right query may.
+    """Whether the reference finds nothing on a copy, and the answer's result is one that a right query could give.
 
-    Queries say "nothing" in many ways, such as 0 or NULL. Where rows that the question is about were deleted, any
-    result will do but an unchanged one.
+    Queries express "nothing" in many ways, such as 0 or NULL. If the rows that the question is about were deleted, any
+    result is accepted except the one from the original database.
     """
     has_changed = is_thinned and not is_empty(original.rows) and not original.accepts(result.rows)
     return is_empty(expected.rows) and (is_empty(result.rows) or has_changed)
 
 
 def _find_failure(result: _QueryResult, expected: Expected) -> _QueryResult:
-    """Return a result whose status says why this one is wrong. It has none if this one is right."""
+    """Return a result whose status says why `result` is wrong. The status is empty if `result` is right."""
     if result.status or expected.accepts(result.rows):
         return result
     return _QueryResult(
@@ -331,7 +351,7 @@ def _find_failure(result: _QueryResult, expected: Expected) -> _QueryResult:
 
 
 def _run_queries(
-    opened: Sandbox,
+    box: Sandbox,
     jobs: Sequence[tuple[Path, str, int | None]],
     rule: Rule,
     limits: Limits,
@@ -340,7 +360,7 @@ def _run_queries(
 ) -> tuple[list[_QueryResult], float]:
     """Run each (database, query, expected row count) under one limit. Return the results and their CPU seconds.
 
-    Args: reference_of: the queries are this verifier's references, so the machine runs them only once.
+    If `reference_of` is given, the queries are that verifier's references, and each machine runs them only once.
     """
     if not jobs:
         return [], 0.0
@@ -352,7 +372,7 @@ def _run_queries(
 
     def run() -> tuple[tuple[Any, ...], bool]:
         outcome = retry_if_idle(
-            lambda: opened.call(f"{databases.INSIDE}:run_queries", json.dumps(request).encode(), limits)
+            lambda: box.call(f"{databases.INSIDE}:run_queries", json.dumps(request).encode(), limits)
         )
         lines = [line.decode() for line in outcome.stdout.split(b"\n")[:-1]]
         worked = outcome.ok and all(line.startswith('{"rows"') for line in lines)
@@ -362,18 +382,18 @@ def _run_queries(
         record = run_reference_once(reference_of, (request, limits, [job[0].stat().st_mtime_ns for job in jobs]), run)
     else:
         record, _ = run()
-    lines, status, words, ended_by, cpu_s = record
+    lines, status, details, ended_by, cpu_s = record
     results = [_parse_result(line) for line in lines]
-    ended = _QueryResult(status=status or r.RUNTIME_ERROR, details=words, was_idle=ended_by == WALL_LIMIT)
+    ended = _QueryResult(status=status or r.RUNTIME_ERROR, details=details, was_idle=ended_by == WALL_LIMIT)
     return results + [ended] * (len(jobs) - len(results)), cpu_s
 
 
 def _parse_result(line: str) -> _QueryResult:
-    found = json.loads(line, object_hook=lambda value: bytes.fromhex(value["hex"]) if "hex" in value else value)
-    if "rows" in found:
-        return _QueryResult(_parse_rows(found["rows"]), found["reads_a_table"], found["reads_a_secret"])
-    status, details = _FAILURES[found["failure"]]
-    return _QueryResult(status=status, details=details, error=found["error"])
+    parsed = json.loads(line, object_hook=lambda value: bytes.fromhex(value["hex"]) if "hex" in value else value)
+    if "rows" in parsed:
+        return _QueryResult(_parse_rows(parsed["rows"]), parsed["reads_a_table"], parsed["reads_a_secret"])
+    status, details = _FAILURES[parsed["failure"]]
+    return _QueryResult(status=status, details=details, error=parsed["error"])
 
 
 def _parse_rows(rows: Sequence[Sequence[object]]) -> Rows:

@@ -1,8 +1,8 @@
-"""Runs in the sandbox: makes changed copies of a database, on which a constant or a lucky query gives other rows.
+"""Make changed copies of a database, on which a hard-coded or lucky query gives different rows. Runs in the sandbox.
 
-A right query must still agree with the reference, so each copy is a database that the owner could have. What is lost
-are relations between the numbers or dates of one row, such as a start before an end.
-Of a large database a copy takes a small part: a few rows, with their parents and their children.
+A right query must still agree with the reference, so each copy is a database that the owner could plausibly have. Only
+relations between the numbers or dates of one row are lost, such as a start before an end.
+A large database is sampled first: a copy gets a few of its rows, with their parents and their children.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ from haloforge.judge.languages.sql.inside import list_objects, open_database, qu
 from haloforge.judge.languages.sql.text import list_literals
 
 # Words in a copy's name.
-RENAMED = "renamed"  # its texts have changed places
-THINNED = "thinned"  # it has lost rows
-SAMPLE = "sample"  # it is made of a sample
+RENAMED = "renamed"  # its texts are swapped
+THINNED = "thinned"  # some of its rows are deleted
+SAMPLE = "sample"  # it was made from a sample
 
 SAMPLED_ROWS = 3000
-"""A sample has about this many rows, and those that they refer to."""
+"""A sample has about this many rows, plus the rows that they refer to."""
 ROWS_BESIDE_MATCHES = 200
 """A sample for one query is smaller, because each task may need its own."""
 MIN_SEEDS = 6
@@ -53,40 +53,45 @@ _VALUES_PER_LOOKUP = 30_000
 
 
 def print_copies(argument: bytes) -> None:
-    """Print each copy as a name and base64. They are the same each time.
+    """Print each copy as a line with its name and its file in base64. The output is deterministic.
 
     Args:
-        argument: as JSON, the database's path and a query, or "", whose rows a sample must include.
+        argument: JSON of [the database's path, a query or ""]. A sample includes rows that match the query's values.
     """
     path, query = json.loads(argument)
     source = open_database(path)
     tables, links = read_tables(source)
     if is_sampled := any(len(table.rows) < table.count for table in tables):
         sample_tables(source, tables, links, query)
-    totalled = fix_stored_totals(links)
-    chance = random.Random(0)
+    links_with_totals = fix_stored_totals(links)
+
+    rng = random.Random(0)
     copies = [
-        (RENAMED, swap_values(tables, {TEXTS}, chance)),
-        ("swapped", swap_values(tables, {NUMBERS, DATES}, chance)),
-        (RENAMED, swap_values(tables, {TEXTS, NUMBERS, DATES}, chance)),
-        ("shifted", shift_dates(swap_values(tables, {NUMBERS}, chance))),
-        *((THINNED, copy) for copy in delete_rows(tables, links, totalled, chance)),
+        (RENAMED, swap_values(tables, {TEXTS}, rng)),
+        ("swapped", swap_values(tables, {NUMBERS, DATES}, rng)),
+        (RENAMED, swap_values(tables, {TEXTS, NUMBERS, DATES}, rng)),
+        ("shifted", shift_dates(swap_values(tables, {NUMBERS}, rng))),
+        *((THINNED, copy) for copy in delete_rows(tables, links, links_with_totals, rng)),
     ]
+
     for number, (kind, copy) in enumerate(copies, start=1):
         name = f"{number}-{kind}-{SAMPLE if is_sampled else 'whole'}"
         print(name, base64.b64encode(_write_database(source, copy)).decode())
 
 
 def _write_database(source: sqlite3.Connection, tables: Copy) -> bytes:
-    """Return the bytes of an SQLite file. It lacks what cannot be made here, such as an index by a custom collation."""
+    """Return the bytes of an SQLite file. Skips what cannot be recreated, such as an index by a custom collation."""
     with closing(sqlite3.connect(":memory:")) as copy:
         copy.execute("PRAGMA ignore_check_constraints = ON")
         for table, rows in tables.items():
             with suppress(sqlite3.Error):
                 copy.execute(table.definition)
                 names = ", ".join(map(quote_name, table.columns))
-                marks = ", ".join("?" * len(table.columns))
-                copy.executemany(f"INSERT OR IGNORE INTO {quote_name(table.name)} ({names}) VALUES ({marks})", rows)
+                placeholders = ", ".join("?" * len(table.columns))
+                copy.executemany(
+                    f"INSERT OR IGNORE INTO {quote_name(table.name)} ({names}) VALUES ({placeholders})", rows
+                )
+
         for _, definition in list_objects(source, "index", "view"):
             with suppress(sqlite3.Error):
                 copy.execute(definition)
@@ -102,34 +107,38 @@ def _write_database(source: sqlite3.Connection, tables: Copy) -> bytes:
 def sample_tables(source: sqlite3.Connection, tables: Sequence[Table], links: Sequence[Link], query: str) -> None:
     """Replace each table's rows by a sample, which includes rows with the values that `query` names.
 
-    A row brings all the children that it owns, such as an order its lines. It brings one of any other kind, such as a
-    product one line, because all of them would lead through the whole database.
+    A sampled row brings all the children that it owns, as an order owns its lines. Of other children it brings only
+    one, as a product brings one order line, because following all of them would pull in the whole database.
     """
     owners = {table: _find_owner(table, links) for table in tables}
     share = (ROWS_BESIDE_MATCHES if query else SAMPLED_ROWS) / sum(table.count for table in tables)
-    chance = random.Random(0)
+    rng = random.Random(0)
+
+    # Start from random rows, and from rows that match the query.
     for table in tables:
         if table.count > MAX_CODES or any(link and link.parent is table for link in owners.values()):
             seeds = MIN_SEEDS if owners[table] else max(MIN_SEEDS, round(share * table.count))
-            table.rows = _draw_rows(source, table, seeds, chance)
+            table.rows = _draw_rows(source, table, seeds, rng)
             _add_rows(table, _find_matches(source, table, query))
+
+    # Follow the foreign keys until no row is added, or the sample is too large.
     count = 0
     while count != (count := sum(len(table.rows) for table in tables)) and count < 2 * WHOLE_ROWS:
         for link in links:
-            have = {pick_key(row, link.parent_columns) for row in link.parent.rows}
-            orphans = [row for row in link.child.rows if pick_key(row, link.child_columns) not in have]
+            parent_keys = {pick_key(row, link.parent_columns) for row in link.parent.rows}
+            orphans = [row for row in link.child.rows if pick_key(row, link.child_columns) not in parent_keys]
             _add_rows(link.parent, _look_up(source, link.parent, link.parent_columns, orphans, link.child_columns))
             if count < WHOLE_ROWS:
                 owns = link == owners[link.child]
                 parents = [row for row, children in link.group_children().items() if owns or not children]
-                found = _look_up(source, link.child, link.child_columns, parents, link.parent_columns, not owns)
-                _add_rows(link.child, found)
+                child_rows = _look_up(source, link.child, link.child_columns, parents, link.parent_columns, not owns)
+                _add_rows(link.child, child_rows)
 
 
 def _find_owner(table: Table, links: Sequence[Link]) -> Link | None:
     """Return the link to the parent that the table is named after, or else to its largest one."""
-    ours = (link for link in links if link.child is table is not link.parent and not link.parent.is_lookup)
-    fitting = (link for link in ours if table.count < SAMPLED_ROWS * link.parent.count)
+    parent_links = (link for link in links if link.child is table is not link.parent and not link.parent.is_lookup)
+    fitting = (link for link in parent_links if table.count < SAMPLED_ROWS * link.parent.count)
     return max(
         fitting, key=lambda link: (find_stem(link.parent) in table.name.lower(), link.parent.count), default=None
     )
@@ -139,27 +148,27 @@ def _add_rows(table: Table, rows: Iterable[Row]) -> None:
     table.rows = list(dict.fromkeys([*table.rows, *rows]))
 
 
-def _draw_rows(source: sqlite3.Connection, table: Table, count: int, chance: random.Random) -> list[Row]:
-    """Draw rows from all over the table, by their rowids. A table without those gives some of its first rows."""
+def _draw_rows(source: sqlite3.Connection, table: Table, count: int, rng: random.Random) -> list[Row]:
+    """Draw random rows from the whole table by rowid. A table without rowids is sampled from its first rows."""
     if not table.has_rowid or len(table.rows) == table.count:
-        return chance.sample(table.rows, min(count, len(table.rows)))
+        return rng.sample(table.rows, min(count, len(table.rows)))
     ends = (f"SELECT {end}(_rowid_) FROM {quote_name(table.name)}" for end in ("MIN", "MAX"))
     low, high = (source.execute(query).fetchone()[0] for query in ends)
     query = f"{table.select()} WHERE _rowid_ >= ? ORDER BY _rowid_ LIMIT 1"
-    return [source.execute(query, [chance.randint(low, high)]).fetchone() for _ in range(count)]
+    return [source.execute(query, [rng.randint(low, high)]).fetchone() for _ in range(count)]
 
 
 def _find_matches(source: sqlite3.Connection, table: Table, query: str) -> list[Row]:
-    """Return the rows that have most of the query's values in the columns that it names."""
+    """Return the rows that match most of the query's literals, in the columns that the query names."""
     columns = [quote_name(name) for name in table.columns if name.lower() in query.lower()]
-    tests = [
+    conditions = [
         f"(({column} {'=' if literal[0].isdigit() else 'LIKE'} {literal}) IS 1)"
         for literal in list_literals(query)
         for column in columns
     ]
-    if not tests or table.name.lower() not in query.lower():
+    if not conditions or table.name.lower() not in query.lower():
         return []
-    score = " + ".join(tests[:100])
+    score = " + ".join(conditions[:100])
     return source.execute(f"{table.select()} WHERE {score} ORDER BY {score} DESC LIMIT {MAX_MATCHES}").fetchall()
 
 
@@ -167,16 +176,16 @@ def _look_up(
     source: sqlite3.Connection,
     table: Table,
     columns: Sequence[int],
-    others: Sequence[Row],
-    their_columns: Sequence[int],
+    other_rows: Sequence[Row],
+    other_columns: Sequence[int],
     one_each: bool = False,
 ) -> Iterator[Row]:
-    """Yield the table's rows that have in `columns` what one of the other rows has in `their_columns`."""
-    keys = list(dict.fromkeys(tuple(row[at] for at in their_columns) for row in others))
+    """Yield the table's rows whose `columns` equal the `other_columns` of some row in `other_rows`."""
+    keys = list(dict.fromkeys(tuple(row[at] for at in other_columns) for row in other_rows))
     names = ", ".join(quote_name(table.columns[at]) for at in columns)
-    marks = f"({', '.join('?' * len(columns))})"
-    step = _VALUES_PER_LOOKUP // len(columns)
-    for some in (keys[at : at + step] for at in range(0, len(keys), step)):
-        query = f"{table.select()} WHERE ({names}) IN (SELECT * FROM (VALUES {', '.join([marks] * len(some))}))"
+    placeholders = f"({', '.join('?' * len(columns))})"
+    batch_size = _VALUES_PER_LOOKUP // len(columns)
+    for batch in (keys[at : at + batch_size] for at in range(0, len(keys), batch_size)):
+        query = f"{table.select()} WHERE ({names}) IN (SELECT * FROM (VALUES {', '.join([placeholders] * len(batch))}))"
         query += f" GROUP BY {names}" * one_each + f" LIMIT {WHOLE_ROWS}"
-        yield from source.execute(query, [value for key in some for value in key])
+        yield from source.execute(query, [value for key in batch for value in key])

@@ -1,4 +1,4 @@
-"""The ways in which a copy differs from its database: values change places, dates move, and rows are deleted."""
+"""The changes that make a copy differ from its database: swapping values, shifting dates and deleting rows."""
 
 from __future__ import annotations
 
@@ -16,33 +16,33 @@ from haloforge.judge.languages.sql.copies.tables import MAX_CODES, Link, Row, Ta
 Copy = dict[Table, list[Row]]
 _Entry = tuple[Table, Row]
 _Effect = tuple[_Entry, int, int]
-"""Another row, a relation, and a count: the other row goes once that many rows of the relation have gone."""
+"""(another row, a relation, a count): that row is deleted once `count` of its rows in the relation are deleted."""
 _OF_PARENT = -1
-"""The relation by which a child goes with its parent. Each other relation is the number of a link."""
+"""The relation by which a child is deleted with its parent. Every other relation is the index of a link."""
 _Identity = tuple[str, Any]
-"""A value, with the name of the columns in which it is the same value; "" for all columns."""
+"""(column name, value). Equal numbers are one value only in columns of the same name; texts use "" for any column."""
 _DATE = re.compile(r"(?:19|20)[0-9]{2}-[01][0-9](?:-[0-3][0-9]|$)")
 TEXTS = "texts"
 NUMBERS = "numbers"
 DATES = "dates"
 PARTS = 3
-"""The number of copies that each lack another part of the rows."""
+"""The number of copies that each lose a different part of the rows."""
 MAX_REFUSALS = 30
-"""A table loses no further rows once so many would have taken too much with them."""
+"""After this many refused deletions in a table, whose cascades were too large, no more of its rows are tried."""
 
 
 def fix_stored_totals(links: Sequence[Link]) -> set[Link]:
-    """Fix the columns in which a parent stores the count or the sum of its children, and return those links."""
-    found = [(link, total, factors) for link in links for total, factors in _find_totals(link)]
-    for link, total, factors in found:
+    """Mark the columns in which a parent stores its children's count or sum as fixed, and return those links."""
+    totals = [(link, total, factors) for link in links for total, factors in _find_totals(link)]
+    for link, total, factors in totals:
         link.parent.fixed_columns.add(total)
         link.child.fixed_columns.update(factors)
-    return {link for link, _, _ in found}
+    return {link for link, _, _ in totals}
 
 
 def _find_totals(link: Link) -> Iterator[tuple[int, tuple[int, ...]]]:
-    """Yield a column of the parent, with up to two columns of the child whose products add up to it."""
-    # Most guesses fail at the first family, so the small ones come first.
+    """Yield each column of the parent that is a total, with the up to two child columns whose products sum to it."""
+    # A family is a parent row with its children. Most guesses fail at the first one, so the small ones come first.
     families = [(row, children) for row, children in link.group_children().items() if children]
     families.sort(key=lambda family: len(family[1]))
 
@@ -71,7 +71,7 @@ def _classify(value: object) -> str | None:
 
 
 def _find_code_columns(table: Table) -> Iterator[int]:
-    """Yield the columns of flags, and those in which a short code always stands beside the same label."""
+    """Yield the columns that hold flags, and each pair of columns in which a short code always has the same label."""
     distinct = [set(values) for values in zip(*table.rows, strict=True)]
     yield from (column for column, values in enumerate(distinct) if values <= {0, 1, None})
 
@@ -88,18 +88,18 @@ def _find_code_columns(table: Table) -> Iterator[int]:
 
 
 def swap_values(tables: Sequence[Table], kinds: Collection[str], chance: random.Random) -> Copy:
-    """Let values of these kinds change places with those that occur in just the same columns, everywhere at once.
+    """Permute the values of these kinds among those that occur in exactly the same columns, in all tables at once.
 
-    What was equal stays equal, so keys, joins and dependencies hold, and no two values become tied. Equal numbers are
-    the same value only in columns of the same name. A name that one row has does not become that of several. Codes and
-    their labels stay as they are.
+    Equal values stay equal, so keys, joins and dependencies hold, and no new ties arise. Equal numbers count as one
+    value only in columns of the same name. A unique name is not swapped with one that several rows share. Codes and
+    their labels are not changed.
     """
     coded = {(table, column) for table in tables for column in _find_code_columns(table)}
     labels = {value for table in tables if table.is_lookup for row in table.rows for value in row}
     labels |= {row[column] for table, column in coded for row in table.rows}
 
     def identify(table: Table, column: int, value: Any) -> _Identity | None:
-        """Return None for a value that stays."""
+        """Return the value's identity, or None if it must not be swapped."""
         if _classify(value) not in kinds or (table, column) in coded:
             return None
         is_fixed = column in table.fixed_columns
@@ -125,7 +125,10 @@ def swap_values(tables: Sequence[Table], kinds: Collection[str], chance: random.
 def _group_by_places(
     tables: Sequence[Table], identify: Callable[[Table, int, Any], _Identity | None]
 ) -> list[list[_Identity]]:
-    """Group the values that occur in just the same columns, and that are shared names in the same of those."""
+    """Group the values that occur in exactly the same columns.
+
+    In a column of names (over 80% of its distinct values occur once), repeated and unique texts are grouped apart.
+    """
     places = defaultdict(list)
     for table in tables:
         for column, values in enumerate(zip(*table.rows, strict=True)):
@@ -155,17 +158,18 @@ def shift_dates(tables: Copy) -> Copy:
 def delete_rows(
     tables: Sequence[Table], links: Sequence[Link], totalled: Collection[Link], chance: random.Random
 ) -> Iterator[Copy]:
-    """Yield PARTS copies that each lack other rows, at most half of a table, and two that keep as few as a tenth.
+    """Yield copies with rows deleted: PARTS that lose up to half of each table, and two that lose up to 90%.
 
-    A row takes its children with it. A parent goes with its last child if all its like have one, and with any child
-    if it stores their total. A table of pairs, such as neighbours, loses rows only so, since it may list both ways.
+    Deleting a row deletes its children. A parent is deleted with its last child if every row of its table has children,
+    and with any child if it stores their total. A table of pairs, such as neighbours, loses rows only by such cascades,
+    because it may list each pair in both directions.
     """
     effects = _find_effects(links, totalled)
-    of_pairs = _find_tables_of_pairs(links)
-    shuffled = {table: chance.sample(table.rows, len(table.rows)) for table in tables if table not in of_pairs}
+    pair_tables = _find_tables_of_pairs(links)
+    shuffled = {table: chance.sample(table.rows, len(table.rows)) for table in tables if table not in pair_tables}
 
     def make_copy(part: slice, share: float) -> Copy:
-        # The tables take turns in proportion to their sizes, so that none uses up what the others may lose.
+        # Interleave the tables in proportion to their sizes, so that one table's cascades do not use up all quotas.
         turns = []
         for table, rows in shuffled.items():
             turns += [(at / len(rows), table, row) for at, row in enumerate(rows[part])]
@@ -206,7 +210,7 @@ def _find_tables_of_pairs(links: Sequence[Link]) -> set[Table]:
 
 
 class _Deletion:
-    """The rows that one copy lacks.
+    """The rows that are deleted from one copy.
 
     Args:
         effects: what the deletion of each row does to others.
@@ -221,31 +225,31 @@ class _Deletion:
         self._refusals: Counter[Table] = Counter()
 
     def try_to_delete(self, table: Table, row: Row) -> None:
-        """Delete the row with all that must follow it, or nothing if some table would lose too much."""
+        """Delete the row and its cascade, or nothing if some table would lose more than its share."""
         if self._refusals[table] >= MAX_REFUSALS:
             return
 
         # Nothing is kept until the whole cascade is known to fit. Lost rows are counted by table and by relation.
-        going = set()
+        cascade = set()
         counts = Counter[object]()
-        waiting = [(table, row)]
+        pending = [(table, row)]
 
         def count(key: object) -> int:
             counts[key] += 1
             return counts[key] + self._counts[key]
 
-        while waiting:
-            entry = waiting.pop()
-            if entry in going or entry in self.gone:
+        while pending:
+            entry = pending.pop()
+            if entry in cascade or entry in self.gone:
                 continue
             losing_table, _ = entry
             if count(losing_table) > self._share * len(losing_table.rows):
                 self._refusals[table] += 1
                 return
-            going.add(entry)
+            cascade.add(entry)
             for other, relation, needed in self._effects.get(entry, ()):
                 if count((other, relation)) >= needed:
-                    waiting.append(other)
+                    pending.append(other)
 
-        self.gone |= going
+        self.gone |= cascade
         self._counts.update(counts)

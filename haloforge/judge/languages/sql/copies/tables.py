@@ -17,7 +17,7 @@ Row = tuple[Any, ...]
 WHOLE_ROWS = 50_000
 """A database with more rows is sampled."""
 MAX_CODES = 300
-"""A table with more rows is no lookup table."""
+"""A table with more rows is not a lookup table."""
 _HEAD_ROWS = 1000
 _ROWID = "_rowid_"
 _ID_NAME = re.compile(r"(?i)id$|(?:^|[_ ])(?:no|key|code)$")
@@ -34,7 +34,7 @@ class Table:
     """The number of rows in the owner's database."""
     rows: list[Row] = field(default_factory=list)
     fixed_columns: set[int] = field(default_factory=set)
-    """Numbers in these columns are never swapped: they identify rows, or add up to others."""
+    """Numbers in these columns are never swapped, because they identify rows or belong to a stored total."""
     is_lookup: bool = False
     """Whether the table's rows give codes their meaning, as in a table of statuses or countries."""
 
@@ -73,7 +73,7 @@ class Link:
 
 
 def pick_key(row: Row, columns: Sequence[int]) -> tuple[str, ...]:
-    """Return a row's key as texts, because one table may have 7 where another has '7'."""
+    """Return a row's key as strings, because one table may have 7 where another has '7'."""
     return tuple([str(row[at]) for at in columns])
 
 
@@ -83,14 +83,16 @@ def is_external_index(definition: str) -> bool:
 
 
 def read_tables(source: sqlite3.Connection) -> tuple[list[Table], list[Link]]:
-    """Read all rows, or in a database of more than WHOLE_ROWS the first ones of each table."""
+    """Return the tables and their links. If the database exceeds WHOLE_ROWS, only each table's first rows are read."""
     tables = list(_describe_tables(source))
     limit = WHOLE_ROWS if sum(table.count for table in tables) <= WHOLE_ROWS else _HEAD_ROWS
     for table in tables:
         table.rows = source.execute(f"{table.select()} LIMIT {limit}").fetchall()
+
     links = list(_read_declared_links(source, tables))
     links += _infer_links(tables, links)
     links += _guess_links(tables, links)
+
     for link in links:
         link.child.fixed_columns.update(link.child_columns)
         link.parent.fixed_columns.update(link.parent_columns)
@@ -104,11 +106,11 @@ def _describe_tables(source: sqlite3.Connection) -> Iterator[Table]:
         if is_external_index(definition):
             continue
         with suppress(sqlite3.OperationalError):  # a virtual table of an extension
-            found = source.execute("SELECT name, pk FROM pragma_table_info(?)", [name]).fetchall()
-            key_places = {number: place for number, (_, place) in enumerate(found) if place}
-            key = sorted(key_places, key=lambda number: key_places[number])
+            column_info = source.execute("SELECT name, pk FROM pragma_table_info(?)", [name]).fetchall()
+            key_positions = {number: place for number, (_, place) in enumerate(column_info) if place}
+            key = sorted(key_positions, key=lambda number: key_positions[number])
             (count,) = source.execute(f"SELECT COUNT(*) FROM {quote_name(name)}").fetchone()
-            columns = [column for column, _ in found]
+            columns = [column for column, _ in column_info]
             with suppress(sqlite3.OperationalError):  # WITHOUT ROWID
                 source.execute(f"SELECT {_ROWID} FROM {quote_name(name)} LIMIT 0")
                 columns.append(_ROWID)
@@ -126,9 +128,11 @@ def _read_declared_links(source: sqlite3.Connection, tables: Sequence[Table]) ->
         for (_, target), pairs in keys.items():
             with suppress(KeyError, ValueError):  # SQLite accepts keys to tables and columns that do not exist
                 parent = by_name[target.lower()]
-                theirs = [parent.find_column(to) for _, to in pairs if to] or parent.primary_key
-                if len(theirs) == len(pairs):
-                    yield Link(child, tuple(child.find_column(name) for name, _ in pairs), parent, tuple(theirs))
+                parent_columns = [parent.find_column(to) for _, to in pairs if to] or parent.primary_key
+                if len(parent_columns) == len(pairs):
+                    yield Link(
+                        child, tuple(child.find_column(name) for name, _ in pairs), parent, tuple(parent_columns)
+                    )
 
 
 def find_stem(table: Table) -> str:
@@ -137,7 +141,10 @@ def find_stem(table: Table) -> str:
 
 
 def _infer_links(tables: Sequence[Table], declared: Sequence[Link]) -> list[Link]:
-    """A column refers to a unique column of another table if it is named after that id, or has only its texts."""
+    """Infer undeclared foreign keys.
+
+    A column refers to a unique column of another table if it is named after that id, or holds only texts of it.
+    """
     known = {(link.child, column) for link in declared for column in link.child_columns}
     values = {table: [{row[at] for row in table.rows} - {None} for at in range(len(table.columns))] for table in tables}
     links = []
@@ -157,13 +164,15 @@ def _infer_links(tables: Sequence[Table], declared: Sequence[Link]) -> list[Link
 
 
 def _guess_links(tables: Sequence[Table], links: Sequence[Link]) -> list[Link]:
-    """Link other ids, such as author_id, to the smallest tables that have them all, and a full-text index to its table.
+    """Guess more foreign keys, from id columns such as author_id and from full-text indexes.
 
-    A wrong guess only deletes more rows together.
+    An id column is linked to the smallest tables that have all its values, and a full-text index to its table.
+    A wrong guess is harmless: it only makes more rows be deleted together.
     """
     known = {(link.child, column) for link in links for column in link.child_columns}
     guessed = []
     ids = {table: {row[table.primary_key[0]] for row in table.rows} for table in tables if len(table.primary_key) == 1}
+
     for child in tables:
         for at, name in enumerate(child.columns):
             if re.search(r"(?i:_id|_by)$|[a-z]I[dD]$", name) and (child, at) not in known and child.primary_key != [at]:
@@ -172,6 +181,7 @@ def _guess_links(tables: Sequence[Table], links: Sequence[Link]) -> list[Link]:
                 guessed += [
                     Link(child, (at,), table, (*table.primary_key,)) for table in parents[:2] if table is not child
                 ]
+
         if child.definition.upper().startswith("CREATE VIRTUAL") and child.has_rowid:
             twins = (table for table in ids if table.count == child.count and {*child.columns} <= {*table.columns})
             guessed += [Link(child, (len(child.columns) - 1,), table, (len(table.columns) - 1,)) for table in twins]

@@ -1,8 +1,8 @@
-"""Go: the tests are functions behind the answer in one file, or a test file beside it.
+"""Join a Go answer and its tests, which are either appended to the answer's file or a test file beside it.
 
-Go refuses an import that nothing uses, so imports follow what is left after the answer's own main and tests are
-dropped. In one file with the tests they are merged, and those that nothing uses go. In a file of the answer's own, one
-that it never used stays, for that is its mistake, unless the prompt had written it.
+An unused import is a compile error, so the imports are recomputed after the answer's own main and tests are dropped.
+If answer and tests share a file, their imports are merged and the unused ones are removed. If the answer has its own
+file, an import that it never used stays, because that is the answer's mistake, unless the import came from the prompt.
 """
 
 from __future__ import annotations
@@ -27,47 +27,51 @@ _STANDARD = (
 def assemble(raw: str, code: str, task: Assembly) -> Parts:
     tests = task.prompt.tests
     kind = task.prompt.tests_kind
-    beside = kind == "go_test"
+    has_test_file = kind == "go_test"
     code = task.complete_answer(raw, code)
     checks = find_test_names(tests)
-    names = ("sol.go", "sol_test.go") if beside else None
+    names = ("sol.go", "sol_test.go") if has_test_file else None
     one_name = "sol_test.go" if kind == "append_go_test" else None
     if not code.strip() or task.as_it_stands:
-        return Parts(code, _in_package(tests, code, task) if beside else tests, checks, names, one_name)
-    began = task.find_open_prompt()
+        return Parts(code, _in_package(tests, code, task) if has_test_file else tests, checks, names, one_name)
+
+    open_prompt = task.find_open_prompt()
     code = task.add_needed(code)
-    of_tests = {} if beside else _imports(tests)
-    if of_tests:  # they cannot stand behind the answer's functions
+    test_imports = {} if has_test_file else _imports(tests)
+    if test_imports:  # they move to the top, because Go allows no import after a function
         tests = _cut(tests, _find_headers(task.mask(tests)))
+
     mask = task.mask(code)
     package = _package(code, task)
-    own = task.items(mask)
-    if beside:
-        wanted = _package(tests, task) or package or "main"
-        package = wanted if not wanted.endswith("_test") or package == wanted else wanted.removesuffix("_test")
-    package = package or (_package(began.code, task) if began else "") or "main"
+    declarations = task.items(mask)
+    if has_test_file:
+        declared = _package(tests, task) or package or "main"
+        package = declared if not declared.endswith("_test") or package == declared else declared.removesuffix("_test")
+    package = package or (_package(open_prompt.code, task) if open_prompt else "") or "main"
 
-    dropped = [i for i in own if tests and _is_own_test(i)]
+    # Drop the answer's own main and tests, then choose the imports for the code that remains.
+    dropped = [item for item in declarations if tests and _is_own_test(item)]
     headers = _find_headers(mask)
     body = _cut(code, [*headers, *dropped])
-    before = _cut(mask, headers)
-    visible = _cut(mask, [*headers, *dropped]) + ("" if beside else task.mask(tests))
-    given = (_imports(began.code) if began else {}) | of_tests
+    original_mask = _cut(mask, headers)
+    final_mask = _cut(mask, [*headers, *dropped]) + ("" if has_test_file else task.mask(tests))
+    task_imports = (_imports(open_prompt.code) if open_prompt else {}) | test_imports
     kept: dict[str, str] = {}
     for name, spec in _imports(code).items():
-        theirs = name in given and given[name] == spec
-        own_mistake = kind != "append_go_test" and not theirs and not _uses(before, name)
-        if name in ("_", ".") or _uses(visible, name) or own_mistake:
+        is_from_task = name in task_imports and task_imports[name] == spec
+        is_answers_mistake = kind != "append_go_test" and not is_from_task and not _uses(original_mask, name)
+        if name in ("_", ".") or _uses(final_mask, name) or is_answers_mistake:
             kept[name] = spec
-    for name, spec in given.items():
-        if name not in kept and _uses(visible, name):
+    for name, spec in task_imports.items():
+        if name not in kept and _uses(final_mask, name):
             kept[name] = spec
-    if not beside:
+    if not has_test_file:
         tests_mask = task.mask(tests)
         for path in _STANDARD:
             name = path.rpartition("/")[2]
             if name not in kept and _uses(tests_mask, name) and not _declares(tests_mask, name):
                 kept[name] = f'"{path}"'
+
     lines = "".join(f"\t{spec}\n" for spec in sorted(kept.values(), key=lambda s: s.split('"')[1]))
     head = f"package {package}\n\n" + (f"import (\n{lines})\n\n" if lines else "")
     return Parts(head + body.lstrip("\n"), tests, checks, names, one_name)
@@ -75,19 +79,20 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
 
 def _in_package(tests: str, code: str, task: Assembly) -> str:
     """Move `tests` into the package of an unmodified answer, unless they are an external `_test` package."""
-    own = _package(code, task)
-    found = re.search(r"^[ \t]*package\s+(\w+)", task.mask(tests), re.M)
-    if not own or not found or found[1] == own or found[1].endswith("_test"):
+    answer_package = _package(code, task)
+    match = re.search(r"^[ \t]*package\s+(\w+)", task.mask(tests), re.M)
+    if not answer_package or not match or match[1] == answer_package or match[1].endswith("_test"):
         return tests
-    return tests[: found.start(1)] + own + tests[found.end(1) :]
+    return tests[: match.start(1)] + answer_package + tests[match.end(1) :]
 
 
 def _package(code: str, task: Assembly) -> str:
-    found = re.search(r"^[ \t]*package\s+(\w+)", task.mask(code), re.M)
-    return found[1] if found else ""
+    match = re.search(r"^[ \t]*package\s+(\w+)", task.mask(code), re.M)
+    return match[1] if match else ""
 
 
 def _is_own_test(item: Declaration) -> bool:
+    """Return whether `item` is a main, Example, Test, Benchmark or Fuzz function of the answer."""
     name = find_function_name(item, "go") or ""
     if re.match(r"func\s*\(", item.head):  # a method
         return False
@@ -96,8 +101,8 @@ def _is_own_test(item: Declaration) -> bool:
     return bool(_OWN_TEST.match(name) and _TEST_ARGUMENT.search(item.head))
 
 
-def _cut(text: str, gone: list[Declaration]) -> str:
-    return remove_spans(text, [(item.start, item.end) for item in gone])
+def _cut(text: str, declarations: list[Declaration]) -> str:
+    return remove_spans(text, [(item.start, item.end) for item in declarations])
 
 
 def _find_headers(mask: str) -> list[Declaration]:
@@ -110,20 +115,25 @@ def _imports(code: str) -> dict[str, str]:
 
 
 def fit_imports(file: str, answer: str) -> str:
-    """Adjust the imports of a file with a new function: blank unused ones, and add the answer's that it uses."""
+    """Fix the imports of a file that got a new function.
+
+    Unused imports become blank imports (`_ "fmt"`), and the answer's imports are added if the file uses them.
+    """
     mask = mask_literals(file, "go")
-    own = _imports(file)
+    file_imports = _imports(file)
     package = _PACKAGE.search(mask)
     if not package:
         return file
-    for name, spec in own.items():
+
+    for name, spec in file_imports.items():
         if name.isidentifier() and name != "_" and not _uses(mask, name):
-            written = r"\s+".join(map(re.escape, spec.split()))
-            file = file[: package.end()] + re.sub(written, f"_ {spec.split()[-1]}", file[package.end() :], count=1)
-    more = "".join(
-        f"; import {spec}" for name, spec in _imports(answer).items() if name not in own and _uses(mask, name)
+            spec_pattern = r"\s+".join(map(re.escape, spec.split()))
+            file = file[: package.end()] + re.sub(spec_pattern, f"_ {spec.split()[-1]}", file[package.end() :], count=1)
+
+    added_imports = "".join(
+        f"; import {spec}" for name, spec in _imports(answer).items() if name not in file_imports and _uses(mask, name)
     )
-    return file[: package.end()] + more + file[package.end() :]
+    return file[: package.end()] + added_imports + file[package.end() :]
 
 
 def _uses(mask: str, name: str) -> bool:
@@ -136,6 +146,6 @@ def _declares(mask: str, name: str) -> bool:
 
 def find_test_names(tests: str) -> tuple[str, ...]:
     """Return the test functions that `go test` will run."""
-    found = find_declarations(mask_literals(tests, "go"), "go")
-    named = ((find_function_name(i, "go") or "") for i in found if _TEST_ARGUMENT.search(i.head))
-    return tuple(name for name in named if re.match(r"Test(?![a-z])", name) and name != "TestMain")
+    declarations = find_declarations(mask_literals(tests, "go"), "go")
+    names = ((find_function_name(item, "go") or "") for item in declarations if _TEST_ARGUMENT.search(item.head))
+    return tuple(name for name in names if re.match(r"Test(?![a-z])", name) and name != "TestMain")

@@ -1,6 +1,6 @@
-"""Go: compiled and linked by what `go build` calls (compiler.py).
+"""Build Go programs by calling the compiler and the linker directly (compiler.py).
 
-Also finds the packages that tests import. Those of a project stand in its go.mod, which project.py reads.
+Also finds the packages that tests import. A project's packages are listed in its go.mod, which project.py reads.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ def has_main(code: str) -> bool:
 def build(unit: Unit) -> Build:
     """Compile, and link if there is a main. Go has no warnings, and no check that is quicker than compiling."""
     go = find_toolchain()
-    compiled = go.compile("main" if unit.link else "unit", "main.a", [unit.main], flags=unit.cflags)
-    commands = (compiled,) if unit.check_only or not unit.link else (compiled, go.link("main.a"))
+    compile_command = go.compile("main" if unit.link else "unit", "main.a", [unit.main], flags=unit.cflags)
+    commands = (compile_command,) if unit.check_only or not unit.link else (compile_command, go.link("main.a"))
     return Build(commands, go.configs(), go.mounts)
 
 
@@ -39,11 +39,14 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
 
 
 def list_dependencies(task: Task) -> Iterator[Dependency]:
-    given = {path for path in list_imports(find_begun_code(task, "go")) if f"{path.rpartition('/')[2]}." in task.tests}
-    foreign = sorted(path for path in list_imports(task.tests) | given if "." in path.partition("/")[0])
+    """Yield the non-standard packages that the tests need. Their paths start with a host name, which has a dot."""
+    prompt_imports = {
+        path for path in list_imports(find_begun_code(task, "go")) if f"{path.rpartition('/')[2]}." in task.tests
+    }
+    non_standard = sorted(path for path in list_imports(task.tests) | prompt_imports if "." in path.partition("/")[0])
     imports_answer = task.tests_kind == "go_test" and read_package_name(task.tests).endswith("_test")
-    if len(foreign) > imports_answer:
-        yield Dependency(" or ".join(foreign), ONLY_STANDARD)
+    if len(non_standard) > imports_answer:  # an external test package may import one path: the answer's
+        yield Dependency(" or ".join(non_standard), ONLY_STANDARD)
 
 
 GO = {

@@ -1,8 +1,9 @@
-"""Go by the compiler and linker that `go build` calls, without the work around them.
+"""Call Go's compiler and linker directly, without the overhead of `go build`.
 
-Of the standard library both read finished archives. Up to Go 1.19 these come with the toolchain; later ones are built
-once per node, from the toolchain's own sources, under HALOFORGE_HOME/cache/go, which sandboxes see read-only. Not done:
-cgo, and the part of `go vet` that `go test` runs before the tests.
+Both need the standard library as precompiled archives. Up to Go 1.19 the toolchain ships them. For later versions they
+are built once per node from the toolchain's sources, under HALOFORGE_HOME/cache/go, which sandboxes see read-only.
+
+Not supported: cgo, and the `go vet` checks that `go test` runs before the tests.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from haloforge.judge.verifiers.toolchain import find_sandbox_cache, find_tool_pa
 CONFIG = "importcfg"
 LINK_CONFIG = "linkcfg"
 
-_HIDDEN = re.compile(r"(?:^|/)(?:internal|vendor)(?:/|$)")
+_INTERNAL_PACKAGE = re.compile(r"(?:^|/)(?:internal|vendor)(?:/|$)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,25 +40,25 @@ class Toolchain:
     release: tuple[int, int]
     """The major and minor version: (1, 19) for Go 1.19.8."""
     archives: Mapping[str, str]
-    """Import path → archive, of the standard library with its internal packages."""
+    """Import path → archive file, for the standard library including its internal packages."""
     mounts: tuple[str, ...] = ()
     """What sandboxes must see besides the host's toolchain folders."""
 
     def configs(self, more: Mapping[str, str] | None = None) -> dict[str, str]:
-        """Return the two configuration files; `more` are the packages of the build itself, by import path."""
-        own = _lines(more or {})
-        return {CONFIG: _lines(self.public) + own, LINK_CONFIG: _lines(self.archives) + own}
+        """Return CONFIG and LINK_CONFIG with their texts. `more` maps the build's own import paths to archives."""
+        build_lines = _lines(more or {})
+        return {CONFIG: _lines(self.public) + build_lines, LINK_CONFIG: _lines(self.archives) + build_lines}
 
     @property
     def public(self) -> dict[str, str]:
         """The archives, without the packages that only the standard library may import."""
-        return {name: path for name, path in self.archives.items() if not _HIDDEN.search(name)}
+        return {name: path for name, path in self.archives.items() if not _INTERNAL_PACKAGE.search(name)}
 
     def compile(
         self, package: str, out: str, files: Sequence[str], config: str = CONFIG, flags: Sequence[str] = ()
     ) -> tuple[str, ...]:
         """Return the command that compiles `files` as `package` (an import path, or main) to the archive `out`."""
-        # -complete: without it a function may lack its body, for the linker to find elsewhere.
+        # Without -complete, code could declare a function with no body and have the linker find it elsewhere.
         return (self.compiler, "-p", package, "-complete", "-pack", "-importcfg", config, "-o", out, *flags, *files)
 
     def link(self, archive: str) -> tuple[str, ...]:
@@ -75,17 +76,23 @@ def find_toolchain() -> Toolchain:
     env = json.loads(_run_go(go, "env", "-json", "GOROOT", "GOTOOLDIR", "GOVERSION", "GOOS", "GOARCH"))
     version = re.match(r"go(\d+)\.(\d+)", env["GOVERSION"])
     release = (int(version[1]), int(version[2])) if version else (1, 99)  # a development version
-    own = os.path.join(env["GOROOT"], "pkg")
-    (pkg,) = list_tool_folders(["go"]) or (own,)  # where sandboxes see it
-    compiler, linker = (os.path.join(pkg, os.path.relpath(env["GOTOOLDIR"], own), name) for name in ("compile", "link"))
-    folder = Path(pkg, f"{env['GOOS']}_{env['GOARCH']}")
+
+    goroot_pkg = os.path.join(env["GOROOT"], "pkg")
+    (sandbox_pkg,) = list_tool_folders(["go"]) or (goroot_pkg,)  # the path at which sandboxes see that folder
+    compiler, linker = (
+        os.path.join(sandbox_pkg, os.path.relpath(env["GOTOOLDIR"], goroot_pkg), name) for name in ("compile", "link")
+    )
+
+    # Use the archives that ship with the toolchain, or else build them.
+    folder = Path(sandbox_pkg, f"{env['GOOS']}_{env['GOARCH']}")
     mounts: tuple[str, ...] = ()
     if not (folder / "fmt.a").exists():
         name = f"{env['GOVERSION']}-{env['GOOS']}-{env['GOARCH']}"
         folder = ensure_archives(go, find_sandbox_cache() / "go" / name)
         mounts = (str(folder),)
-    found = {str(path.relative_to(folder).with_suffix("")): str(path) for path in folder.rglob("*.a")}
-    archives = {name: path for name, path in found.items() if not name.startswith("cmd/")}
+
+    all_archives = {str(path.relative_to(folder).with_suffix("")): str(path) for path in folder.rglob("*.a")}
+    archives = {name: path for name, path in all_archives.items() if not name.startswith("cmd/")}
     return Toolchain(compiler, linker, release, archives, mounts)
 
 
@@ -98,28 +105,29 @@ def ensure_archives(go: str, folder: Path, packages: tuple[str, ...] = ("std",))
     with open(f"{folder}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not folder.exists():
-            with tempfile.TemporaryDirectory(dir=folder.parent) as aside:
-                wanted = "{{if .Export}}{{.ImportPath}} {{.Export}}{{end}}"
-                listed = _run_go(go, "list", "-export", "-deps", "-f", wanted, *packages, cache=f"{aside}/cache")
-                for line in listed.splitlines():
+            with tempfile.TemporaryDirectory(dir=folder.parent) as temp_dir:
+                template = "{{if .Export}}{{.ImportPath}} {{.Export}}{{end}}"
+                listing = _run_go(go, "list", "-export", "-deps", "-f", template, *packages, cache=f"{temp_dir}/cache")
+                for line in listing.splitlines():
                     name, _, path = line.partition(" ")
-                    target = Path(aside, "archives", f"{name}.a")
+                    target = Path(temp_dir, "archives", f"{name}.a")
                     target.parent.mkdir(parents=True, exist_ok=True)
                     shutil.copyfile(path, target)
-                for made in [Path(aside, "archives"), *Path(aside, "archives").rglob("*")]:
-                    made.chmod(0o755 if made.is_dir() else 0o644)  # sandboxes have another user
-                os.rename(f"{aside}/archives", folder)
+
+                for entry in [Path(temp_dir, "archives"), *Path(temp_dir, "archives").rglob("*")]:
+                    entry.chmod(0o755 if entry.is_dir() else 0o644)  # sandboxes run as another user
+                os.rename(f"{temp_dir}/archives", folder)
     return folder
 
 
-def _run_go(go: str, *words: str, cache: str = "") -> str:
+def _run_go(go: str, *args: str, cache: str = "") -> str:
     """Run the installed `go`, ignoring the user's settings and folders, and return its stdout."""
     environment = {
         "PATH": os.environ.get("PATH", os.defpath), "GOENV": "off", "GOFLAGS": "-trimpath" if cache else "",
         "GO111MODULE": "off", "GOTOOLCHAIN": "local", "CGO_ENABLED": "0", "GOPROXY": "off",
         "GOCACHE": cache or "off", "GOPATH": "/nonexistent",
     }  # fmt: skip
-    result = run_tool([go, *words], text=True, cwd="/", env=environment)
+    result = run_tool([go, *args], text=True, cwd="/", env=environment)
     if result.returncode:
-        raise MissingTool(f"{go} {words[0]} failed on this node: {result.stderr.strip()[-400:]}")
+        raise MissingTool(f"{go} {args[0]} failed on this node: {result.stderr.strip()[-400:]}")
     return result.stdout

@@ -1,4 +1,4 @@
-"""Go and the modules that a project's owner has fetched."""
+"""Find the environment for a Go project's tests: the toolchain, and the modules that its owner has already fetched."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ _VARIABLES = {"GOCACHE": f"{HOME}/go.cache", "GOPATH": f"{HOME}/go.path", "GOPRO
 
 def find_environment(request: Request, folder: str) -> Environment:
     """Return the environment for the Go tests in `folder`. Raises BadInput or MissingTool."""
-    asked = [find_tool_path("go"), "env", "-json", "GOROOT", "GOMODCACHE"]
-    result = run_tool(asked, text=True, cwd="/", env=os.environ | {"GOTOOLCHAIN": "local"})
+    command = [find_tool_path("go"), "env", "-json", "GOROOT", "GOMODCACHE"]
+    result = run_tool(command, text=True, cwd="/", env=os.environ | {"GOTOOLCHAIN": "local"})
     if result.returncode:
         raise MissingTool(f"`go env` fails: {result.stderr.strip()[-400:]}")
     root, modules = (os.path.realpath(json.loads(result.stdout)[name]) for name in ("GOROOT", "GOMODCACHE"))
@@ -65,7 +65,7 @@ def _is_generated(request: Request, name: str) -> bool:
 
 def _read_flags(command: str | None) -> list[str]:
     """Return the -tags and -mod flags of `--test-command`."""
-    with suppress(ValueError):  # an open quote, or too few words
+    with suppress(ValueError):  # an unclosed quote, or too few words
         words = shlex.split((command or "go test").replace("-tags ", "-tags="))
         go, test, *flags = (word for word in words if word not in ("./...", "-v"))
         if (go, test) == ("go", "test") and all(flag.startswith(("-tags=", "-mod=")) for flag in flags):

@@ -1,9 +1,10 @@
-"""Go: a package of ours stands in for `go test`: it imports the package under test and has `testing` call each Test.
+"""The Go test harness, which replaces `go test`: it imports the package under test and has `testing` call each Test.
 
-The answer cannot name ours, cannot replace a test (an own TestMain is called by nobody), and cannot get at the tests'
-variables by name. What the tests use of the language itself is checked by the compiler to be still what it was.
-Examples with output are run behind the tests; what they print, `testing` compares, and only the exit status says.
-Benchmarks are not run; fuzz targets are refused.
+The answer cannot refer to the harness's package, replace a test (its own TestMain is never called), or reach the tests'
+variables by name. The compiler checks that the answer has not redefined a predeclared name that the tests use.
+
+Examples with an output comment run after the tests. `testing` compares their output, and only the exit status reports
+a mismatch. Benchmarks are not run, and fuzz targets are refused.
 """
 
 from __future__ import annotations
@@ -26,10 +27,11 @@ from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, Harne
 _TEST_ARGUMENT = re.compile(r"\(\s*\w*\s*\*\s*testing\s*\.\s*([TMF])\s*,?\s*\)")
 ONLY_STANDARD = "write the tests without it, or make tasks of a project that has it: haloforge data mine"
 _IMPORT = re.compile(r"[\"`]([^\"`\n]+)[\"`]")
-_TOKEN = re.compile(r"//[^\n]*|/\*.*?\*/|`[^`]*`|\"(?:\\.|[^\"\\\n])*\"|'(?:\\.|[^'\\\n])+'", re.S)
+_COMMENT_OR_LITERAL = re.compile(r"//[^\n]*|/\*.*?\*/|`[^`]*`|\"(?:\\.|[^\"\\\n])*\"|'(?:\\.|[^'\\\n])+'", re.S)
+"""A comment or a literal. Literals are matched so that a `//` inside one is not taken for a comment."""
 _MAIN = re.compile(r"func\s+main\s*\(\s*\)\s*$")
 _OUTPUT = re.compile(r"\s*(unordered )?output: *\n?", re.I)
-_CHECKED = {
+_NAME_CHECKS = {
     "true": "const _ bool = true\nvar _ = map[bool]int{true: 0, 0 != 0: 0}",
     "false": "const _ bool = false\nvar _ = map[bool]int{false: 0, 0 == 0: 0}",
     "nil": "var _ []struct{} = nil\nvar _ func() = nil",
@@ -48,8 +50,8 @@ _CHECKED = {
     "byte": "func _(x byte) { _ = NAMEutf8.RuneStart(x) }",
     "rune": "func _(x rune) { _ = NAMEutf8.RuneLen(x) }",
 }
-"""Predeclared name → declarations that compile only where it means what the language says."""
-_HELPERS = {"strconv": "strconv", "math": "math", "utf8": "unicode/utf8"}
+"""Predeclared name → declarations that compile only if that name has its built-in meaning."""
+_CHECK_IMPORTS = {"strconv": "strconv", "math": "math", "utf8": "unicode/utf8"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +70,7 @@ class Package:
     files: tuple[str, ...]
     """Keys of the program's files."""
     tests: tuple[str, ...] = ()
-    """Names of functions that `testing` shall call."""
+    """Names of the test functions to run."""
     test_main: str = ""
     examples: tuple[Example, ...] = ()
     """The examples that the tests define."""
@@ -83,42 +85,51 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Add the harness to tests in their own file (go_test), the answer's (append_go_test) or a main (append_main)."""
     if program.tests_kind == "append_main":
         return _drive_main(program, secret)
+
     code = program.code
     tests = program.tests
-    beside = program.tests_kind == "go_test"
+    has_test_file = program.tests_kind == "go_test"
     examples = find_examples(tests)
     if not program.checks and not examples:
         raise UnsupportedTests("the tests have no function Test… (t *testing.T)")
     test_main = check_tests(tests)
-    names = find_exposed_names(tests, code, secret)
-    if not beside:  # in one file a comment that the answer opens could swallow a test and the answer bring its own
-        names |= {name: secret.name.upper() + name for name in (*program.checks, test_main) if name}
-    tests = rename_identifiers(tests, names)
-    ours = f"{secret.name}_test.go"
-    if not beside:
+
+    secret_names = find_exposed_names(tests, code, secret)
+    # In a shared file, the answer could open a comment that swallows a test, and define that test itself.
+    if not has_test_file:
+        secret_names |= {name: secret.name.upper() + name for name in (*program.checks, test_main) if name}
+    tests = rename_identifiers(tests, secret_names)
+
+    guard_file = f"{secret.name}_test.go"
+    if not has_test_file:
         files = {program.main: code.rstrip("\n") + "\n\n" + tests.lstrip("\n")}
-        theirs = read_package_name(code)
+        package_name = read_package_name(code)
     else:
         files = {name: tests if name.endswith("_test.go") else text for name, text in program.files.items()}
-        theirs = read_package_name(program.tests)
-    called = tuple(names.get(name, name) for name in program.checks)
-    test_main = names.get(test_main, test_main)
+        package_name = read_package_name(program.tests)
+    test_functions = tuple(secret_names.get(name, name) for name in program.checks)
+    test_main = secret_names.get(test_main, test_main)
+
+    # An external test package (`x_test`) imports the answer, so its one non-standard import is the answer's path.
     path = "answer"
-    foreign = sorted(list_imports(program.tests) - {"C"} - set(find_toolchain().public)) if beside else []
-    if theirs.endswith("_test") and beside:
-        if len(foreign) == 1:
-            path = foreign[0]
-            foreign = []
-        files[ours] = build_guard(theirs.removesuffix("_test"), (), (), secret)
-        outside = Package(f"{path}_test", ("sol_test.go",), called, test_main, examples)
-        packages = [Package(path, ("sol.go", ours)), outside]
+    non_standard = sorted(list_imports(program.tests) - {"C"} - set(find_toolchain().public)) if has_test_file else []
+    if package_name.endswith("_test") and has_test_file:
+        if len(non_standard) == 1:
+            path = non_standard[0]
+            non_standard = []
+        files[guard_file] = build_guard(package_name.removesuffix("_test"), (), (), secret)
+        test_package = Package(f"{path}_test", ("sol_test.go",), test_functions, test_main, examples)
+        packages = [Package(path, ("sol.go", guard_file)), test_package]
     else:
-        files[ours] = build_guard(theirs, find_identifiers(mask_literals(program.tests, "go")), names, secret)
-        own_examples = () if beside else find_examples(code)
-        packages = [Package(path, (*files,), called, test_main, examples, own_examples)]
-    if foreign:
+        files[guard_file] = build_guard(
+            package_name, find_identifiers(mask_literals(program.tests, "go")), secret_names, secret
+        )
+        own_examples = () if has_test_file else find_examples(code)
+        packages = [Package(path, (*files,), test_functions, test_main, examples, own_examples)]
+
+    if non_standard:
         raise UnsupportedTests(
-            f"the tests import {', '.join(foreign)}, which is not in the standard library; {ONLY_STANDARD}"
+            f"the tests import {', '.join(non_standard)}, which is not in the standard library; {ONLY_STANDARD}"
         )
     return drive_packages(files, packages, secret, program.checks)
 
@@ -143,60 +154,62 @@ def check_tests(tests: str) -> str:
 
 def find_examples(tests: str) -> tuple[Example, ...]:
     """Return the Example functions whose last comment states their expected output."""
-    found = []
+    examples = []
     for item in find_declarations(mask_literals(tests, "go"), "go"):
         name = find_function_name(item, "go") or ""
         if re.match(r"Example(?![a-z])", name) and re.search(r"\(\s*\)$", item.head) and item.head.startswith("func "):
             text = _last_comment(tests[item.brace : item.end])
             marker = _OUTPUT.match(text)
             if marker:
-                found.append(Example(name, text[marker.end() :], bool(marker[1])))
-    return tuple(found)
+                examples.append(Example(name, text[marker.end() :], bool(marker[1])))
+    return tuple(examples)
 
 
 def _last_comment(body: str) -> str:
     """Return the last comment's text as Go parses it: adjacent comments are joined, except one that follows code."""
     group: list[str] = []
     end = 0
-    most = 1
-    for token in _TOKEN.finditer(body):
+    max_newlines = 1
+    for token in _COMMENT_OR_LITERAL.finditer(body):
         if token[0][:2] in ("//", "/*"):
             between = body[end : token.start()]
-            if between.strip() or between.count("\n") > most:
+            if between.strip() or between.count("\n") > max_newlines:
                 group = []
-                most = 0 if body[: token.start()].rpartition("\n")[2].strip() else 1
-            line = token[0].startswith("//")
-            group += [re.sub(r"^ ", "", token[0][2:]).rstrip()] if line else token[0][2:-2].split("\n")
+                max_newlines = 0 if body[: token.start()].rpartition("\n")[2].strip() else 1
+            is_line_comment = token[0].startswith("//")
+            group += [re.sub(r"^ ", "", token[0][2:]).rstrip()] if is_line_comment else token[0][2:-2].split("\n")
             end = token.end()
     return "\n".join(group)
 
 
 def read_package_name(code: str) -> str:
-    found = re.search(r"^[ \t]*package\s+(\w+)", mask_literals(code, "go"), re.M)
-    return found[1] if found else "main"
+    match = re.search(r"^[ \t]*package\s+(\w+)", mask_literals(code, "go"), re.M)
+    return match[1] if match else "main"
 
 
 def list_imports(code: str) -> set[str]:
     mask = mask_literals(code, "go")
-    found: set[str] = set()
+    paths: set[str] = set()
     for item in find_declarations(mask, "go"):
         if re.match(r"import\b", item.head):
-            found |= set(_IMPORT.findall(re.sub(r"//[^\n]*|/\*.*?\*/", "", code[item.start : item.end], flags=re.S)))
-    return found
+            paths |= set(_IMPORT.findall(re.sub(r"//[^\n]*|/\*.*?\*/", "", code[item.start : item.end], flags=re.S)))
+    return paths
 
 
 def find_exposed_names(tests: str, code: str, secret: HarnessSecret) -> dict[str, str]:
     """Map the tests' package-level variables that the answer mentions to secret names. Assumes gofmt's layout.
 
-    A comment names it too: `//go:linkname` is one. Left alone is a name that is also a field's or a method's.
+    A mention in a comment counts, because `//go:linkname` is a comment. A name that is also used for a field or a
+    method is not renamed.
     """
     mask = mask_literals(tests, "go")
-    heads = re.findall(r"^var[ \t]+(\w+(?:[ \t]*,[ \t]*\w+)*)", mask, re.M)
+    name_lists = re.findall(r"^var[ \t]+(\w+(?:[ \t]*,[ \t]*\w+)*)", mask, re.M)
     for group in re.findall(r"^var[ \t]*\(\n(.*?)^\)", mask, re.M | re.S):
-        heads += re.findall(r"^\t(\w+(?:[ \t]*,[ \t]*\w+)*)[ \t]", group, re.M)
-    names = {name.strip() for head in heads for name in head.split(",")} - {"_"}
-    clear = [name for name in sorted(names) if not re.search(rf"\.\s*{name}\b", mask)]
-    return {name: secret.name.upper() + name for name in clear if re.search(rf"\b{name}\b", code)}
+        name_lists += re.findall(r"^\t(\w+(?:[ \t]*,[ \t]*\w+)*)[ \t]", group, re.M)
+    names = {name.strip() for head in name_lists for name in head.split(",")} - {"_"}
+
+    renamable = [name for name in sorted(names) if not re.search(rf"\.\s*{name}\b", mask)]
+    return {name: secret.name.upper() + name for name in renamable if re.search(rf"\b{name}\b", code)}
 
 
 def rename_identifiers(code: str, names: Mapping[str, str]) -> str:
@@ -212,12 +225,16 @@ def build_guard(package: str, used: Iterable[str], taken: Iterable[str], secret:
 
     Args:
         used: the identifiers in the tests.
-        taken: names that were the tests' own: whoever declares or uses them is not compiled.
+        taken: the tests' original names. Each gets a dummy function, so an answer that declares it does not compile.
     """
-    checked = "\n".join(_CHECKED[name] for name in sorted(set(used) & set(_CHECKED))).replace("NAME", secret.name)
-    needed = "".join(f'import {secret.name}{n} "{p}"\n' for n, p in _HELPERS.items() if f"{secret.name}{n}." in checked)
+    checks = "\n".join(_NAME_CHECKS[name] for name in sorted(set(used) & set(_NAME_CHECKS))).replace(
+        "NAME", secret.name
+    )
+    imports = "".join(
+        f'import {secret.name}{n} "{p}"\n' for n, p in _CHECK_IMPORTS.items() if f"{secret.name}{n}." in checks
+    )
     dummies = "".join(f"func {name}() {{}}\n" for name in sorted(taken))
-    return f"package {package}\n\n{needed}\n{checked}\n{dummies}"
+    return f"package {package}\n\n{imports}\n{checks}\n{dummies}"
 
 
 def drive_packages(
@@ -232,54 +249,68 @@ def drive_packages(
     has_test_main = any(package.test_main for package in tested)
     if has_test_main and len(tested) > 1:
         raise UnsupportedTests("the tests have a TestMain, which is only supported with a single package")
+
     calls = [f"tests{number}.{test}" for number, package in enumerate(tested) for test in package.tests]
     folders = [package.folder for package in tested for _ in package.tests]
-    rows = [
+    test_rows = [
         f'\t\t{{"{name}", run({number}, "{folder}", {call})}},\n'
         for number, (name, folder, call) in enumerate(zip(names, folders, calls, strict=True))
     ]
+
+    # Only the tests' examples count towards the total. The answer's own are run too, but can only fail.
     total = len(calls)
-    known = ""
+    example_rows = ""
     for number, package in enumerate(tested):
         for example in (*package.examples, *package.own_examples):
             call = f"tests{number}.{example.name}"
             if example in package.examples:
                 call = f'ends({total}, "{package.folder}", {call})'
                 total = total + 1
-            known += f'\t\t{{"{example.name}", {call}, {_quote(example.output)}, {str(example.unordered).lower()}}},\n'
+            example_rows += (
+                f'\t\t{{"{example.name}", {call}, {_quote(example.output)}, {str(example.unordered).lower()}}},\n'
+            )
+
     start = "testing.Main(func(_, _ string) (bool, error) { return true, nil }, tests, nil, examples)"
-    more = ""
+    extra_imports = ""
     if has_test_main:
         start = f"tests0.{tested[0].test_main}(testing.MainStart(testdeps.TestDeps{{}}, tests, nil, nil, examples))"
-        more = '\t"testing/internal/testdeps"\n'
-    more += "".join(f'\ttests{number} "{package.path}"\n' for number, package in enumerate(tested))
-    fill = {"IMPORTS": _IMPORTS + more, "START": start, "ROWS": "".join(rows), "EXAMPLES": known}
-    return _assemble_with_harness(files, packages, _TESTS, fill, total, secret)
+        extra_imports = '\t"testing/internal/testdeps"\n'
+    extra_imports += "".join(f'\ttests{number} "{package.path}"\n' for number, package in enumerate(tested))
+
+    substitutions = {
+        "IMPORTS": _IMPORTS + extra_imports,
+        "START": start,
+        "ROWS": "".join(test_rows),
+        "EXAMPLES": example_rows,
+    }
+    return _assemble_with_harness(files, packages, _TESTS, substitutions, total, secret)
 
 
 def _quote(text: str) -> str:
     """Return `text` as a Go string literal."""
-    plain = (chr(b) if 32 <= b < 127 and b not in b'"\\' else f"\\x{b:02x}" for b in text.encode())
-    return f'"{"".join(plain)}"'
+    characters = (chr(b) if 32 <= b < 127 and b not in b'"\\' else f"\\x{b:02x}" for b in text.encode())
+    return f'"{"".join(characters)}"'
 
 
 def _drive_main(program: Program, secret: HarnessSecret) -> HarnessProgram:
+    """Add the harness to tests that are a `main` function."""
     mask = mask_literals(program.tests, "go")
     mains = [item for item in find_declarations(mask, "go") if item.brace >= 0 and _MAIN.match(item.head)]
     if len(mains) != 1:
         raise UnsupportedTests(f"the tests have {len(mains)} functions called main; expected one")
     if re.search(r"\b(?:os|syscall)\s*\.\s*Exit\s*\((?!\s*[1-9]\d*\s*\))", mask):
         raise UnsupportedTests("the tests' main calls os.Exit; let it return if all is well, and panic if not")
+
     name = secret.name.upper()
     tests = rename_identifiers(program.tests, {"main": name})
-    own = read_package_name(program.code)
+    package_name = read_package_name(program.code)
     files = {
         program.main: program.code.rstrip("\n") + "\n\n" + tests.lstrip("\n"),
-        f"{secret.name}_test.go": build_guard(own, find_identifiers(mask), ("main",), secret),
+        f"{secret.name}_test.go": build_guard(package_name, find_identifiers(mask), ("main",), secret),
     }
-    fill = {"IMPORTS": '\t"syscall"\n\ttests "answer"\n'}
+    substitutions = {"IMPORTS": '\t"syscall"\n\ttests "answer"\n'}
     return _assemble_with_harness(
-        files, [Package("answer", (*files,))], f"\ttests.{name}()\n\tanswer(1)\n", fill, 1, secret
+        files, [Package("answer", (*files,))], f"\ttests.{name}()\n\tanswer(1)\n", substitutions, 1, secret
     )
 
 
@@ -287,26 +318,30 @@ def _assemble_with_harness(
     files: Mapping[str, str],
     packages: Sequence[Package],
     body: str,
-    fill: dict[str, str],
+    substitutions: dict[str, str],
     total: int,
     secret: HarnessSecret,
 ) -> HarnessProgram:
-    """Write the harness and the build commands. `fill` is substituted last, in order: it contains foreign text."""
+    """Write the harness and the build commands.
+
+    `substitutions` are applied last and in order, because they contain text of the task or the answer.
+    """
     main = f"{secret.name}.go"
     text = _HARNESS.replace("BODY", body)
     numbers = {"TOTAL": total, "BYTES": NONCE_BYTES, "KEY": secret.key, "LESSER": secret.failure_key}
-    for word, value in {"NAME": secret.name, **numbers, **fill}.items():
-        text = text.replace(word, str(value))
+    for placeholder, value in {"NAME": secret.name, **numbers, **substitutions}.items():
+        text = text.replace(placeholder, str(value))
+
     go = find_toolchain()
     archives = {package.path: f"p{number}.a" for number, package in enumerate(packages)}
     commands = [go.compile(p.path, archives[p.path], p.files, flags=p.flags) for p in packages]
     commands += [go.compile("main", "main.a", [main], LINK_CONFIG), go.link("main.a")]
-    gone = (main, "main.a", *archives.values(), *(name for name in files if name.endswith("_test.go")))
-    return HarnessProgram({**files, **go.configs(archives), main: text}, main, total, tuple(commands), gone)
+    harness_files = (main, "main.a", *archives.values(), *(name for name in files if name.endswith("_test.go")))
+    return HarnessProgram({**files, **go.configs(archives), main: text}, main, total, tuple(commands), harness_files)
 
 
 _IMPORTS = '\t"flag"\n\t"os"\n\t"sync/atomic"\n\t"syscall"\n\t"testing"\n'
-# The functions have a name that nobody can know, because //go:linkname reaches into other packages by name.
+# The harness's function has a secret name, because //go:linkname can reach into other packages by name.
 _HARNESS = """package main
 
 import (

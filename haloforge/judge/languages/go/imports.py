@@ -1,4 +1,7 @@
-"""Go refuses a file that imports too much or too little, and an answer can only change its function."""
+"""Fix a Go file's imports after an answer has replaced one of its functions.
+
+An unused or missing import is a compile error, and the answer itself can change only its function.
+"""
 
 from __future__ import annotations
 
@@ -6,41 +9,52 @@ import re
 
 from haloforge.judge.answers.lexing import mask_literals
 
-_BLOCK = re.compile(r'^import\s*(?:\([^)]*\)|[\w.]*\s*"[^"]*")', re.M)
-_IMPORT = re.compile(r'(?:\b(?!import\b)(\w+)[ \t]+)?"([^"\n]+)"')
-_USUAL = (
+_IMPORT_DECLARATION = re.compile(r'^import\s*(?:\([^)]*\)|[\w.]*\s*"[^"]*")', re.M)
+_IMPORT_SPEC = re.compile(r'(?:\b(?!import\b)(\w+)[ \t]+)?"([^"\n]+)"')
+"""One import inside a declaration. The groups are its alias, if any, and its path."""
+_COMMON_PACKAGES = (
     "bufio", "bytes", "errors", "fmt", "io", "math", "os", "path/filepath", "reflect", "regexp", "sort", "strconv",
     "strings", "sync", "time", "unicode", "unicode/utf8",
 )  # fmt: skip
+"""Standard packages that an answer may use without importing them."""
 
 
 def mend_imports(file: str, original: str, answer: str) -> str:
-    """Return the file without the imports that only the original used, and with those that the answer needs.
+    """Return `file` with the imports that the answer needs. Those that only the original used become blank imports.
 
-    Args: answer: all its code, which may have imports of its own.
+    Args:
+        file: the file's text with the answer in place.
+        original: the file's text before that.
+        answer: all the answer's code, which may have imports of its own.
     """
     used = _list_qualifiers(file)
     was_used = _list_qualifiers(original)
 
-    def blank(found: re.Match[str]) -> str:
-        name = found[1] or _name_package(found[2])
-        return f'_ "{found[2]}"' if name in was_used - used else found[0]
+    def blank_if_unused(spec: re.Match[str]) -> str:
+        name = spec[1] or _name_package(spec[2])
+        return f'_ "{spec[2]}"' if name in was_used - used else spec[0]
 
-    declared = set(re.findall(r"(?<![\w.])(\w+)\b(?!\.)", mask_literals(file, "go")))
-    offered = {_name_package(path): path for path in _USUAL} | _list_imports(answer)
-    wanted = (used & _list_qualifiers(answer) & offered.keys()) - _list_imports(file).keys() - declared
-    added = "".join(f'; import {name} "{offered[name]}"' for name in sorted(wanted))
-    file = _BLOCK.sub(lambda block: _IMPORT.sub(blank, block[0]), file)
-    return re.sub(r"^package\s+\w+", lambda line: line[0] + added, file, count=1, flags=re.M)
+    # A name that also occurs without a dot after it is taken for a variable, not a package.
+    bare_names = set(re.findall(r"(?<![\w.])(\w+)\b(?!\.)", mask_literals(file, "go")))
+    importable = {_name_package(path): path for path in _COMMON_PACKAGES} | _list_imports(answer)
+    missing = (used & _list_qualifiers(answer) & importable.keys()) - _list_imports(file).keys() - bare_names
+    import_text = "".join(f'; import {name} "{importable[name]}"' for name in sorted(missing))
+
+    # New imports go on the package line, so that line numbers do not change.
+    file = _IMPORT_DECLARATION.sub(lambda block: _IMPORT_SPEC.sub(blank_if_unused, block[0]), file)
+    return re.sub(r"^package\s+\w+", lambda line: line[0] + import_text, file, count=1, flags=re.M)
 
 
 def _list_imports(code: str) -> dict[str, str]:
     return {
-        name or _name_package(path): path for block in _BLOCK.findall(code) for name, path in _IMPORT.findall(block)
+        name or _name_package(path): path
+        for block in _IMPORT_DECLARATION.findall(code)
+        for name, path in _IMPORT_SPEC.findall(block)
     }
 
 
 def _list_qualifiers(code: str) -> set[str]:
+    """Return each `pkg` that the code uses as `pkg.Name`. The dots of `...pkg.Name` are masked, or they hide it."""
     return set(re.findall(r"(?<![\w.])(\w+)\.[A-Z]", mask_literals(code, "go").replace("...", "   ")))
 
 

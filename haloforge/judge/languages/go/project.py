@@ -1,8 +1,8 @@
-"""Go project folders: what `go test` would run, built package by package, with the same harness as single answers.
+"""Test a Go project folder as `go test` would, building package by package, with the harness of single answers.
 
-One module without requirements, with packages in sub-folders and `_test.go` files inside and beside (`x_test`) a
-package. Files for other systems are left out. cgo and embedded files are refused by name, as are commands that ask
-for more.
+Supported is one module without requirements, with packages in sub-folders and internal or external (`x_test`) tests.
+Files for other systems are left out. cgo, embedded files and unsupported commands are refused with a message that
+names the cause.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ from haloforge.judge.languages.go.harness import (
 )
 from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret, UnsupportedTests, parse_test_arguments
 
-_NO_EFFECT = re.compile(r"--?(?:v|json|cover|failfast|(?:count|timeout|vet|shuffle)=\S+)$")
-_UNSEEN = re.compile(r"(?:^|/)(?:testdata|vendor|[._][^/]*)(?:/|$)")
-"""Folders in which the go command looks for no packages, and files that it leaves alone."""
+_IGNORED_FLAG = re.compile(r"--?(?:v|json|cover|failfast|(?:count|timeout|vet|shuffle)=\S+)$")
+_IGNORED_PATH = re.compile(r"(?:^|/)(?:testdata|vendor|[._][^/]*)(?:/|$)")
+"""Folders and files that the go command ignores."""
 _SYSTEMS = "aix|android|darwin|dragonfly|freebsd|illumos|ios|js|linux|netbsd|openbsd|plan9|solaris|wasip1|windows|zos"
 _PROCESSORS = "386|amd64|arm|arm64|loong64|mips|mips64|mips64le|mipsle|ppc64|ppc64le|riscv64|s390x|wasm"
 _SUFFIX = re.compile(rf"(?:_({_SYSTEMS}))?(?:_({_PROCESSORS}))?(?:_test)?\.go$")
@@ -59,7 +59,7 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
 
     folders: dict[str, list[str]] = {}
     for name in sorted(map(posixpath.normpath, program.files)):
-        if is_built(name, given.get(name, ""), find_toolchain().release) and not _UNSEEN.search(name):
+        if is_built(name, given.get(name, ""), find_toolchain().release) and not _IGNORED_PATH.search(name):
             folders.setdefault(posixpath.dirname(name), []).append(name)
 
     # Every package is built, since another may import it. Only those that the command names get their tests.
@@ -79,7 +79,7 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
 def _read_patterns(program: Program) -> list[str]:
     """Return the packages that the command names. Raises UnsupportedTests if it asks for anything else."""
     arguments = parse_test_arguments(program.cmd, "go", "test")
-    patterns = [word for word in arguments if not _NO_EFFECT.match(word)] or ["."]
+    patterns = [word for word in arguments if not _IGNORED_FLAG.match(word)] or ["."]
     for word in patterns:
         if not re.match(r"\.(?:/|$)", word):
             raise UnsupportedTests(f"cmd {program.cmd!r} has {word!r}; use packages such as ./... and flags such as -v")
@@ -87,11 +87,12 @@ def _read_patterns(program: Program) -> list[str]:
 
 
 def _covers(pattern: str, folder: str) -> bool:
-    whole = posixpath.normpath(pattern)
-    if posixpath.basename(whole) == "...":
-        above = posixpath.dirname(whole)
-        return not above or folder == above or folder.startswith(above + "/")
-    return folder == ("" if whole == "." else whole)
+    """Return whether a package pattern such as `./a/...` includes `folder`."""
+    path = posixpath.normpath(pattern)
+    if posixpath.basename(path) == "...":
+        parent = posixpath.dirname(path)
+        return not parent or folder == parent or folder.startswith(parent + "/")
+    return folder == ("" if path == "." else path)
 
 
 def _read_module(given: Mapping[str, str]) -> tuple[str, tuple[str, ...]]:
@@ -111,7 +112,7 @@ def _read_module(given: Mapping[str, str]) -> tuple[str, tuple[str, ...]]:
     language = re.search(r"^\s*go\s+(\d+)\.(\d+)", text, re.M)
     major, minor = (int(language[1]), int(language[2])) if language else (1, 16)  # the go command's default
     release = find_toolchain().release
-    if (major, minor) > release:  # what it then says of an answer may be its own fault
+    if (major, minor) > release:  # a compile error could then be the old compiler's fault
         raise UnsupportedTests(f"go.mod wants Go {major}.{minor}; this machine has Go {release[0]}.{release[1]}")
     return module[1], (f"-lang=go{major}.{minor}",)
 
@@ -135,23 +136,23 @@ def _make_packages(project: _Project, folder: str, names: list[str], secret: Har
     external = [name for name in tests if read_package_name(project.files[name]) == f"{package_name}_test"]
     internal = [name for name in tests if name not in external]
 
-    # The external tests go by a name that nobody knows, so nothing can import them.
+    # The external tests get a secret import path, so nothing can import them.
     path = posixpath.join(project.module, folder).rstrip("/")
     package = _make_package(project, path, folder, code, tests=internal)
     test_package = _make_package(project, f"{secret.name}/{path}_test", folder, code=[], tests=external)
 
-    if answer:  # the guard says which package it is, also where the answer says another one
+    if answer:  # the guard has the task's package name, so an answer with another one does not compile
         tests_text = "\n".join(project.given[name] for name in internal)
-        taken = find_exposed_names(tests_text, "\n".join(project.files[name] for name in answer), secret)
+        secret_names = find_exposed_names(tests_text, "\n".join(project.files[name] for name in answer), secret)
         for name in internal:
-            project.files[name] = rename_identifiers(project.files[name], taken)
+            project.files[name] = rename_identifiers(project.files[name], secret_names)
 
         guard = posixpath.join(folder, f"{secret.name}_test.go")
         used = find_identifiers(mask_literals(tests_text, "go"))
-        project.files[guard] = build_guard(package_name, used, taken, secret)
+        project.files[guard] = build_guard(package_name, used, secret_names, secret)
         package = replace(package, files=(*package.files, guard))
 
-    return [made for made in (package, test_package) if made.files]
+    return [candidate for candidate in (package, test_package) if candidate.files]
 
 
 def _find_package_name(project: _Project, folder: str, given: set[str]) -> str | None:

@@ -1,4 +1,4 @@
-"""Go: `go test -c` builds the tests of each package, offline and with a cache of the project as it is."""
+"""Run a mined Go project's tests. `go test -c` builds each package offline, with the original project's build cache."""
 
 from __future__ import annotations
 
@@ -15,11 +15,12 @@ from haloforge.judge.verifiers.projects.workspace_server import HOME
 
 _NOT_FETCHED = re.compile(r"GOPROXY=off|missing go.sum entry|cannot find module|no required module|read-only file")
 _ERROR = re.compile(r"^(\S+\.go):(\d+)(?::\d+)?: (.*)", re.M)
-_NOISE = re.compile(r"\s*(?:=== |--- |FAIL$|exit status|Error Trace:|Test:|\[signal )")
+_NOISE_LINE = re.compile(r"\s*(?:=== |--- |FAIL$|exit status|Error Trace:|Test:|\[signal )")
 _COMPILER_FLAGS = "-gcflags=-e -dwarf=false"
 _DECLARATION = re.compile(
     r"^(?:var|const|type) \((.*?)^\)|^(?:var|const|type|func(?: \(.*?\))?) ([\w, ]+)", re.M | re.S
 )
+"""A top-level declaration. The groups are the body of a parenthesised one, and the names of a single one."""
 
 
 class GoSuite(CompiledSuite):
@@ -34,8 +35,10 @@ class GoSuite(CompiledSuite):
         built = Built()
         for target in packages:
             path = f"go.tests/{hashlib.sha256(target.encode()).hexdigest()[:12]}.test"
-            quick = ("-vet=off", _COMPILER_FLAGS, "-ldflags=-s -w")
-            reply = self.run_compiler([go, "test", "-c", "-o", f"{HOME}/{path}", *quick, *flags, f"./{target}"], built)
+            fast_flags = ("-vet=off", _COMPILER_FLAGS, "-ldflags=-s -w")
+            reply = self.run_compiler(
+                [go, "test", "-c", "-o", f"{HOME}/{path}", *fast_flags, *flags, f"./{target}"], built
+            )
             built.output += reply["output"]
             if not reply["code"] and "no test files" not in reply["output"]:
                 built.binaries[target] = Binary(path, normpath(join(self.folder, target)))
@@ -46,8 +49,8 @@ class GoSuite(CompiledSuite):
     def _list_packages(self) -> list[str]:
         """Return the packages that have tests, as `./...` finds them."""
         names = [relpath(name, self.part.folder) for name in self.project.files if name.endswith((".go", "go.mod"))]
-        others = tuple(f"{dirname(name)}/" for name in names if basename(name) == "go.mod" and dirname(name))
-        tests = [name for name in names if name.endswith("_test.go") and not name.startswith(others)]
+        nested_modules = tuple(f"{dirname(name)}/" for name in names if basename(name) == "go.mod" and dirname(name))
+        tests = [name for name in names if name.endswith("_test.go") and not name.startswith(nested_modules)]
         return sorted({dirname(name) or "." for name in tests if not re.search(r"(?:^|/)(?:[._]|testdata/)", name)})
 
     def has_tests(self, path: str) -> bool:
@@ -69,15 +72,15 @@ class GoSuite(CompiledSuite):
         return imported if count == 1 else text
 
     def needs_tests_to_build(self, edit: Edit) -> bool:
-        """The compiler is asked only if the function has a name that the package's tests declare."""
+        """Whether the edit uses a name that only the tests declare. The compiler is asked only if a name matches."""
         target = relpath(dirname(edit.path) or ".", self.part.folder)
-        function = "\n".join(edit.text.split("\n")[edit.lines.start - 1 :])  # helpers stand at the file's end
+        function = "\n".join(edit.text.split("\n")[edit.lines.start - 1 :])  # to the file's end, where helpers are
         tests = "\n".join(
             self.project.files[path][1].decode(errors="replace") for path in self.list_target_files(target)
         )
-        declared = find_identifiers(" ".join(map(" ".join, _DECLARATION.findall(mask_literals(tests, "go")))))
-        known = find_identifiers(mask_literals(self.project.read_source(edit.path), "go"))
-        if not (find_identifiers(mask_literals(function, "go")) - known) & declared:
+        test_names = find_identifiers(" ".join(map(" ".join, _DECLARATION.findall(mask_literals(tests, "go")))))
+        original_names = find_identifiers(mask_literals(self.project.read_source(edit.path), "go"))
+        if not (find_identifiers(mask_literals(function, "go")) - original_names) & test_names:
             return False
 
         builder = self.open_builder()
@@ -106,7 +109,7 @@ class GoSuite(CompiledSuite):
         return re.findall(r"^(?:Test|Example|Fuzz)\w*$", listed, re.M)
 
     def select_tests(self, names: Sequence[str]) -> list[str]:
-        """The flags are spelled as `go test` spells them, since tests may see them."""
+        """Return the flags that run these tests, spelled as `go test` spells them, since tests may read them."""
         return [f"-test.run=^{'$|^'.join(names)}$", "-test.v=true", "-test.paniconexit0"]
 
     def parse_outcome(self, name: str, output: str) -> tuple[str, str]:
@@ -115,6 +118,8 @@ class GoSuite(CompiledSuite):
         if f"--- SKIP: {name} (" in output:
             return SKIPPED, ""
         lines = [
-            " ".join(line.split()) for line in output.partition("\ngoroutine ")[0].split("\n") if not _NOISE.match(line)
+            " ".join(line.split())
+            for line in output.partition("\ngoroutine ")[0].split("\n")
+            if not _NOISE_LINE.match(line)
         ]
         return r.TESTS_FAILED, re.sub(r"\b0x[0-9a-f]{6,}\b", "0x...", "\n".join(filter(None, lines)))

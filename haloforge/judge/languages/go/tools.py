@@ -1,4 +1,4 @@
-"""Where Go is."""
+"""Locate the Go toolchain."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def _numbers(path: Path) -> list[int]:
 
 
 def locate_go(path: str) -> Tool | None:
-    root = ask_tool(path, "env", "GOROOT")  # also where a version manager's proxy answers
+    root = ask_tool(path, "env", "GOROOT")  # also works through a version manager's shim
     if not root or not os.path.isdir(f"{root}/pkg/tool"):
         return None
-    return Tool(path, (str(Path(root).resolve() / "pkg"),))  # `go` itself is asked outside of sandboxes
+    return Tool(path, (str(Path(root).resolve() / "pkg"),))  # `go` itself runs only outside sandboxes

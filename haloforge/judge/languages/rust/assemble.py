@@ -1,6 +1,6 @@
-"""Rust: the tests are a main, or a test module, behind the answer.
+"""Join a Rust answer and its tests, a main or a test module that is placed after the answer.
 
-Of the prompt's `use` lines only those of the standard library count. The answer's main and its own tests go.
+Only the standard library's `use` lines are kept from the prompt. The answer's own main and tests are removed.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     if not code.strip() or task.as_it_stands:
         return Parts(code, tests, checks)
 
-    began = task.find_open_prompt()
-    given = len(began.code) if began and code.startswith(began.code) else 0
-    gone = [
+    open_prompt = task.find_open_prompt()
+    prompt_length = len(open_prompt.code) if open_prompt and code.startswith(open_prompt.code) else 0
+    spans_to_remove = [
         (item.start, item.end)
         for item in task.items(task.mask(code))
-        if (tests and _is_own_test(item)) or (item.end <= given and _is_foreign_use(item))
+        if (tests and _is_own_test(item)) or (item.end <= prompt_length and _is_foreign_use(item))
     ]
-    code = remove_spans(code, gone)
-    return Parts(code if given else task.add_needed(code), tests, checks)
+    code = remove_spans(code, spans_to_remove)
+    return Parts(code if prompt_length else task.add_needed(code), tests, checks)
 
 
 def _is_own_test(item: Declaration) -> bool:
@@ -50,9 +50,9 @@ def _name_checks(task: Assembly) -> tuple[str, ...]:
 def find_test_names(tests: str, task: Assembly) -> tuple[str, ...]:
     """Return the paths of the functions marked #[test], as `rustc --test` names them."""
     paths = []
-    for item, around in task.walk(tests):
+    for item, scopes in task.walk(tests):
         name = find_function_name(item, "rust")
         if name and re.search(r"#\s*\[\s*test\s*\]", item.head):
-            modules = [module for _, module in filter(None, map(find_scope_name, around))]
+            modules = [module for _, module in filter(None, map(find_scope_name, scopes))]
             paths.append("::".join([*modules, name]))
     return tuple(paths)

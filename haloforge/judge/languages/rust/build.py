@@ -1,6 +1,6 @@
-"""Rust: one file or a cargo project, built by rustc.
+"""Build a Rust file or a cargo project with rustc.
 
-Also finds the crates that tests use. Those of a project stand in its Cargo.toml, which project.py reads.
+Also finds the crates that tests use. A project's crates are listed in its Cargo.toml, which project.py reads.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret
 
 _MAIN = re.compile(r"\bfn\s+main\s*[(<]")
 _LET_CHAIN = re.compile(r"\b(?:if|while)\b(?:[^{};]{0,500}&&\s*let\b|\s+let\b[^{};]{0,500}&&)")
-_BUILT_IN = {"std", "core", "alloc", "crate", "super", "self"}
+"""A let chain, such as `if let Some(x) = a && x > 0`."""
+_BUILT_IN_ROOTS = {"std", "core", "alloc", "crate", "super", "self"}
 _WELL_KNOWN = {
     "anyhow", "approx", "chrono", "itertools", "lazy_static", "md5", "num", "num_bigint", "once_cell",
     "pretty_assertions", "proptest", "quickcheck", "rand", "rayon", "regex", "rstest", "serde", "serde_json", "tokio",
@@ -29,12 +30,14 @@ _QUALIFIER = re.compile(r"(?<![\w:.])([a-z_]\w*)::")
 
 def has_main(code: str) -> bool:
     mask = mask_literals(code, "rust")
-    return any(count_open_braces(mask[: found.start()]) == 0 for found in _MAIN.finditer(mask))
+    return any(count_open_braces(mask[: match.start()]) == 0 for match in _MAIN.finditer(mask))
 
 
 def choose_edition(code: str) -> str:
-    """Return 2021, which accepts nearly all of 2024 and also `gen` as a name and `&STATIC_MUT`; or 2024 if
-    the code has let chains, which only that edition supports."""
+    """Return "2024" if the code has let chains, which only that edition supports, and rustc knows it; else "2021".
+
+    2021 is the default because it accepts nearly all 2024 code, and also `gen` as a name and `&STATIC_MUT`.
+    """
     return "2024" if _LET_CHAIN.search(mask_literals(code, "rust")) and has_edition_2024() else "2021"
 
 
@@ -49,7 +52,7 @@ def build(unit: Unit) -> Build:
     if row_warns and unit.entry:
         flags += ("--cap-lints=allow",)
     elif row_warns and not unit.by_output and "#[test]" in unit.files.get(unit.main, ""):
-        flags += ("--test",)  # or all that only the tests use would be dead code
+        flags += ("--test",)  # otherwise code that only tests use is flagged as dead
 
     argv = build_rustc_command(
         unit.main,
@@ -73,8 +76,10 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
 def list_dependencies(task: Task) -> Iterator[Dependency]:
     """Yield the needed crates. A name in the prompt may be the answer's module, unless it is a well-known crate."""
     mask = mask_literals(task.tests, "rust")
-    unasked = set(_IMPORTED.findall(mask)) - set(re.findall(r"\w+", task.text))
-    for name in sorted((unasked | _WELL_KNOWN & {*_IMPORTED.findall(mask), *_QUALIFIER.findall(mask)}) - _BUILT_IN):
+    not_in_prompt = set(_IMPORTED.findall(mask)) - set(re.findall(r"\w+", task.text))
+    for name in sorted(
+        (not_in_prompt | _WELL_KNOWN & {*_IMPORTED.findall(mask), *_QUALIFIER.findall(mask)}) - _BUILT_IN_ROOTS
+    ):
         if not re.search(rf"(?:\b(?:mod|as)\W+|::|[{{,]\s*){name}\b(?!::)", f"{task.text}\n{mask}"):
             remedy = (
                 f"build the crate, and name it in the row's cflags (--extern {name}=/path/lib{name}.rlib) and its "

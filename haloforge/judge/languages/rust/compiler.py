@@ -1,4 +1,4 @@
-"""rustc's command line, without cargo: what a crate costs to build is measured, and nothing is fetched."""
+"""Call rustc directly, without cargo, so that a crate's build time can be measured and nothing is downloaded."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ from functools import cache
 
 from haloforge.judge.verifiers.toolchain import find_linker_flags, find_tool_path, has_tool, read_version
 
-# opt-level: tests build quicker than they run; cases run many times, 7 to 9 times as long as with 1, hardly with 2.
 QUICK = "0"
+"""The opt-level for test code, which runs once, so that a quick build matters most."""
 FAST = "1"
+"""The opt-level for programs that run on many cases. At level 0 they run 7 to 9 times as long; 2 gains little."""
 
-# One unit of code generation costs least CPU time; without symbols the linker has less to write.
+# A single codegen unit takes the least CPU time, and without symbols the linker has less to write.
 _FLAGS = ("--color=never", "--error-format=short", "-Ccodegen-units=1", "-Cstrip=symbols", "-Clinker=gcc")
 
 
@@ -34,22 +35,24 @@ def build_rustc_command(
 
     Args:
         source: the crate's root file.
-        output: what is written; the crate's metadata where it is only checked.
-        edition: "2015" … "2024"; "" where `flags` say it.
-        kind: crate type, bin or lib.
-        name: the crate's; "" takes the source's.
-        level: optimisation, QUICK or FAST.
-        cfgs: such as `test` or `feature="io"`.
-        externs: {name: path} of the crates it uses, which lie in the sandbox's folder.
-        flags: behind all others.
+        output: the file to write. With `check_only` it holds only the crate's metadata.
+        edition: "2015" … "2024", or "" if `flags` set it.
+        kind: the crate type, "bin" or "lib".
+        name: the crate's name; "" derives it from `source`.
+        level: the opt-level, QUICK or FAST. QUICK also turns on debug assertions and overflow checks.
+        cfgs: `--cfg` values, such as `test` or `feature="io"`.
+        externs: name → path of the crates that it uses, which are in the sandbox's folder.
+        flags: more flags, which are appended last.
     """
-    argv = ["rustc", source, "-o", output, f"--crate-type={kind}", *_FLAGS, f"-Copt-level={level}", *_linker()]
-    # Overflow panics in tests, as under cargo test, and wraps in whole programs, as judges build them.
+    argv = ["rustc", source, "-o", output, f"--crate-type={kind}", *_FLAGS, f"-Copt-level={level}", *_linker_flags()]
+    # Integer overflow panics in tests, as under cargo test, and wraps in whole programs, as on online judges.
     argv.append(f"-Cdebug-assertions={'on' if level == QUICK else 'off'}")
+
     argv += [f"--edition={edition}"] if edition else []
     argv += [f"--crate-name={name}"] if name else []
     argv += [] if warn else ["-Awarnings"]
     argv += ["--emit=metadata"] if check_only else []
+
     for cfg in cfgs:
         argv += ["--cfg", cfg]
     argv += ["-L", "."] if externs else []
@@ -59,11 +62,11 @@ def build_rustc_command(
 
 
 def has_edition_2024() -> bool:
-    """Whether the rustc of this node knows the edition, as those from 1.85 on do. Raises MissingTool."""
-    found = re.match(r"rustc 1\.(\d+)", read_version(find_tool_path("rustc")))
-    return bool(found and int(found[1]) >= 85)
+    """Whether this node's rustc supports edition 2024, as 1.85 and later do. Raises MissingTool."""
+    version = re.match(r"rustc 1\.(\d+)", read_version(find_tool_path("rustc")))
+    return bool(version and int(version[1]) >= 85)
 
 
 @cache
-def _linker() -> tuple[str, ...]:
+def _linker_flags() -> tuple[str, ...]:
     return tuple(f"-Clink-arg={flag}" for flag in find_linker_flags(find_tool_path("gcc"))) if has_tool("gcc") else ()

@@ -1,4 +1,7 @@
-"""cargo and the crates that a Rust project's owner has fetched. Of cargo's home, credentials are never shown."""
+"""Find the environment for a Rust project's tests: cargo, and the crates that its owner has already fetched.
+
+Only the caches in cargo's home are shown to the sandbox, never its credentials.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,9 @@ from haloforge.judge.verifiers.toolchain import find_linker_flags, find_tool_pat
 
 _CACHES = ("registry/index", "registry/cache", "git")
 _DISTRIBUTIONS_CRATES = "/usr/share/cargo/registry"
-_TAKEN_FLAGS = re.compile(r"--(?:all|no-default)-features|--features=.+|--(?:package|exclude)=.+|--workspace|--locked")
+_SUPPORTED_FLAG = re.compile(
+    r"--(?:all|no-default)-features|--features=.+|--(?:package|exclude)=.+|--workspace|--locked"
+)
 _VARIABLES = {
     "CARGO_HOME": f"{HOME}/{CARGO_HOME}",
     "CARGO_TARGET_DIR": f"{HOME}/{TARGET_FOLDER}",
@@ -37,22 +42,27 @@ _VARIABLES = {
 
 def find_environment(request: Request, folder: str) -> Environment:
     """Return the environment for the Rust tests in `folder`. Raises BadInput or MissingTool."""
-    here = request.root / folder
-    home = Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo").resolve()
-    rustc = _find_rustc(here)
+    part_root = request.root / folder
+    cargo_home = Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo").resolve()
+    rustc = _find_rustc(part_root)
     cargo = rustc.with_name("cargo") if rustc.with_name("cargo").exists() else Path(shutil.which("cargo") or "cargo")
     if cargo.parent != rustc.parent and not is_visible(str(cargo)):
         raise MissingTool(f"cargo is needed beside {rustc}; install it with rustup, or by toolbox/install-tools.sh")
-    sources = dict(_list_sources(here, home))
-    links = {f"{CARGO_HOME}/{name}": str(home / name) for name in _CACHES if (home / name).exists()}
-    folders = [value for key, value in sources.items() if key.endswith((".directory", ".local-registry"))]
-    shown = [str(rustc.parent), str(rustc.parents[1] / "lib"), *links.values(), *filter(os.path.exists, folders)]
-    # No lint may stop a build: an answer is judged by the tests.
+
+    # The sandbox sees the toolchain, cargo's download caches and any vendored sources.
+    sources = dict(_list_sources(part_root, cargo_home))
+    links = {f"{CARGO_HOME}/{name}": str(cargo_home / name) for name in _CACHES if (cargo_home / name).exists()}
+    source_folders = [value for key, value in sources.items() if key.endswith((".directory", ".local-registry"))]
+    shown = [str(rustc.parent), str(rustc.parents[1] / "lib"), *links.values(), *filter(os.path.exists, source_folders)]
+
+    # Lints must not stop a build, because only the tests judge an answer.
     flags = ["--cap-lints=allow", *(f"-Clink-arg={flag}" for flag in find_linker_flags(find_tool_path("gcc")))]
     settings = {**sources, "build.rustflags": flags}
     command = [str(cargo), *(f"--config={key}={json.dumps(value)}" for key, value in settings.items())]
+
+    # A Cargo.lock that was not copied with the project, such as a git-ignored one, is added as a built file.
     lock = normpath(f"{folder}/Cargo.lock")
-    is_ignored = lock not in request.files.copied and (here / "Cargo.lock").is_file()
+    is_ignored = lock not in request.files.copied and (part_root / "Cargo.lock").is_file()
     shown = [path for path in shown if not is_visible(path)]
     return Environment(
         [*command, *_read_flags(request.options.test_command)],
@@ -98,9 +108,9 @@ def _read_flags(command: str | None) -> list[str]:
     """Return the flags of `--test-command` that choose features and packages."""
     line = re.sub(r"(?<= )(?:-F|--features) ", "--features=", command or "cargo test")
     line = re.sub(r"(?<= )(?:-p|--package) ", "--package=", line).replace("--exclude ", "--exclude=")
-    with suppress(ValueError):  # an open quote, or too few words
+    with suppress(ValueError):  # an unclosed quote, or too few words
         cargo, test, *flags = (word for word in shlex.split(line) if word != "--offline")
-        if (cargo, test) == ("cargo", "test") and all(map(_TAKEN_FLAGS.fullmatch, flags)):
-            is_chosen = any(flag.startswith(("--package", "--workspace")) for flag in flags)
-            return flags if is_chosen else [*flags, "--workspace"]
+        if (cargo, test) == ("cargo", "test") and all(map(_SUPPORTED_FLAG.fullmatch, flags)):
+            selects_packages = any(flag.startswith(("--package", "--workspace")) for flag in flags)
+            return flags if selects_packages else [*flags, "--workspace"]
     raise BadInput(f"--test-command is {command!r}; for Rust it is `cargo test` with flags for features and packages")

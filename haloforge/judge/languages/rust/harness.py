@@ -1,12 +1,16 @@
-"""Rust: the harness's main calls the tests one after another, catches their panics and counts those that pass.
+"""The Rust test harness. Its main calls the tests in turn, catches their panics and counts those that pass.
 
-`rustc --test` is not used: whoever ends the process there decides on its exit code. What the answer could do to tests
-that stand in the same crate, and what stops it: macros of the same names (ours and the tests' stand before its own, and
-call the standard library's by path), `extern crate self as std` (the path begins with a name that nobody could know),
-reading the key from the source (it is in a file that the answer cannot name when it is built, and gone when it runs),
-replacing the C library's functions or putting code into `.init_array` (does not compile). What stays possible, and why
-trust is `in_process`: types of its own that are equal to anything, traits whose methods come before those of the
-standard types, and finding the key in its own program.
+`rustc --test` is not used, because there an answer could exit the process with the code for success.
+
+Answer and tests share a crate. These attacks are prevented:
+
+- Redefining a macro: the harness and the tests come before the answer, and call standard macros by their paths.
+- `extern crate self as std`: those paths begin with a secret alias of `std`.
+- Reading the key from the source: its file has a secret name, and is deleted before the program runs.
+- Replacing the C library's functions, or putting code into `.init_array`: such an answer does not compile.
+
+These remain possible, which is why trust is `in_process`: types that equal anything, traits whose methods take
+precedence over those of the standard types, and searching the running program for the key.
 """
 
 from __future__ import annotations
@@ -27,19 +31,20 @@ from haloforge.judge.answers.lexing import (
 )
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
-_MACROS = find_identifiers(
+_STD_MACROS = find_identifiers(
     """assert assert_eq assert_ne cfg column compile_error concat dbg debug_assert debug_assert_eq debug_assert_ne
     env eprint eprintln file format format_args include include_bytes include_str line matches module_path
     option_env panic print println stringify thread_local todo unimplemented unreachable vec write writeln"""
 )
 """The standard library's macros."""
 _BEFORE_NOT = {"as", "break", "else", "if", "in", "let", "macro_rules", "match", "move", "return", "unsafe", "while"}
-"""Words before a `!` that call no macro."""
+"""Keywords that may precede a `!` without being a macro call, as in `if !done`."""
 _MACRO = re.compile(r"(?<![\w:$.#])(\w+)(?=\s*!(?!=))")
-_OWN_MACRO = re.compile(r"\bmacro_rules\s*!\s*(\w+)")
+_MACRO_DEFINITION = re.compile(r"\bmacro_rules\s*!\s*(\w+)")
 _STD = re.compile(r"(?<![\w:$.])(?:::\s*)?\b(?:std|core)(?=\s*::)")
 _EXIT = re.compile(r"(?<![\w:$.])(?:(?:::\s*)?\bstd\s*::\s*)?\bprocess\s*::\s*exit\b")
-_OTHER_EXIT = re.compile(r"\bprocess\s*(?:::\s*\{[^{}]{0,200}\bexit\b|::\s*\*|\bas\b)")
+_ALIASED_EXIT = re.compile(r"\bprocess\s*(?:::\s*\{[^{}]{0,200}\bexit\b|::\s*\*|\bas\b)")
+"""An import by which tests could call `process::exit` under another path."""
 _ATTRIBUTE = re.compile(r"#\s*\[\s*(test|ignore|should_panic|cfg)\b")
 _ANY_TEST = re.compile(
     r"#\s*\[\s*(?:\w+\s*::\s*)*test\b|\bcfg_attr\b[^\]]*,\s*(?:\w+::)*(?:test|ignore|should_panic)\b"
@@ -50,16 +55,16 @@ _TARGET = {
     "target_endian": '"little"',
 }  # fmt: skip
 _MAIN = re.compile(r"\bfn\s+(main)\b")
-_EXPECTED = re.compile(r"should_panic\s*(?:\(\s*expected\s*)?=\s*(.*?)\s*,?\s*\)?\s*\Z", re.S)
+_EXPECTED_PANIC = re.compile(r"should_panic\s*(?:\(\s*expected\s*)?=\s*(.*?)\s*,?\s*\)?\s*\Z", re.S)
 _HEAD = re.compile(
     r"""(?:\s+|//[^\n]*(?:\n|\Z)|/\*(?:(?!/\*|\*/).)*\*/|\#!\[(?:[\w\s:,()=.-]|"[^"\\]*")*\])*""", re.S | re.X
 )
-"""Blanks, comments and plain inner attributes. Nothing else may stand before our code: a macro there would take it as
-arguments and learn its names."""
+"""Whitespace, comments and plain inner attributes. Nothing else of the answer may precede the harness's code,
+because a macro call there could take that code as arguments and learn its secret names."""
 _REFUSED = re.compile(r"\b(no_mangle|export_name|link_section|global_asm|naked_asm)\b")
 _ARCH = re.compile(r"\barch\b")
 _ASM = re.compile(r"\b(asm)\b")
-"""std::arch::asm, by whatever name."""
+"""Together, these two detect `std::arch::asm`, however it is imported."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +72,7 @@ class DrivableTests:
     """Test code that a harness can call."""
 
     text: str
-    """Defines a function `<secret>_tests() -> u64`: how many passed."""
+    """The tests' code, with a function `<secret>_tests() -> u64` that returns how many passed."""
     total: int
 
 
@@ -75,23 +80,26 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Join the harness's main, the tests and the answer. The tests come last if they use the answer's macros."""
     tests = program.tests
     mask = mask_literals(tests, "rust")
-    if _OTHER_EXIT.search(mask) and re.search(r"\bexit\s*\(", mask):
+    if _ALIASED_EXIT.search(mask) and re.search(r"\bexit\s*\(", mask):
         raise UnsupportedTests("the tests call std::process::exit by another name; call it by this one")
+
     if program.tests_kind == "append_main":
-        ready = DrivableTests(_main_renamed(tests, secret), 1)
+        drivable = DrivableTests(_rename_tests_main(tests, secret), 1)
     else:
-        ready = instrument_tests(tests, secret)
-    if ready.total == 0:
+        drivable = instrument_tests(tests, secret)
+    if drivable.total == 0:
         raise UnsupportedTests("the tests have no function marked #[test]")
-    head, code = _head_and_rest(build_refusal(program.code) or program.code)
-    code = _without_main(code, secret)
-    parts = [ready.text, code]
-    if set(_MACRO.findall(mask)) - _MACROS - _BEFORE_NOT - set(_OWN_MACRO.findall(tests)):
+
+    head, code = _split_inner_attributes(build_refusal(program.code) or program.code)
+    code = _disable_main(code, secret)
+    parts = [drivable.text, code]
+    if set(_MACRO.findall(mask)) - _STD_MACROS - _BEFORE_NOT - set(_MACRO_DEFINITION.findall(tests)):
         parts.reverse()
-    main = f"fn main() {{ {secret.name}::main({secret.name}_tests, {ready.total}) }}\n"
-    file = "\n".join((head, build_crate_part(secret), main, *parts))
-    files = {program.main: file, build_harness_path(program.main, secret): build_harness(secret, tests)}
-    return HarnessProgram(files, program.main, ready.total, harness_files=tuple(files))
+
+    main = f"fn main() {{ {secret.name}::main({secret.name}_tests, {drivable.total}) }}\n"
+    source = "\n".join((head, build_crate_part(secret), main, *parts))
+    files = {program.main: source, build_harness_path(program.main, secret): build_harness(secret, tests)}
+    return HarnessProgram(files, program.main, drivable.total, harness_files=tuple(files))
 
 
 def build_harness_path(source: str, secret: HarnessSecret) -> str:
@@ -105,14 +113,15 @@ def build_crate_part(secret: HarnessSecret) -> str:
 
 
 def build_refusal(code: str) -> str:
-    """Return a compile error to put in place of `code` if it could replace functions of the C library or run
-    before main; "" where it could not. A word in a comment or a string does nothing.
+    """Return a `compile_error!` to replace `code` if it could override C library functions or run before main, else "".
+
+    Comments and strings are ignored.
     """
     mask = mask_literals(code, "rust")
-    found = _REFUSED.search(mask) or (_ARCH.search(mask) and _ASM.search(mask))
-    if not found:
+    match = _REFUSED.search(mask) or (_ARCH.search(mask) and _ASM.search(mask))
+    if not match:
         return ""
-    return f'compile_error!("{found[1]} is refused in an answer whose tests run in its process");\n'
+    return f'compile_error!("{match[1]} is refused in an answer whose tests run in its process");\n'
 
 
 def instrument_tests(
@@ -125,71 +134,73 @@ def instrument_tests(
     """Return `tests` with a function per module that calls its tests.
 
     Args:
-        cfgs: what is configured, such as `test` or `feature="io"`.
-        ignored: of tests marked #[ignore]: "include", "skip", or "only".
-        follow: for a library's own sources: instruments the file of a module, such as "text/words", and counts its
-            tests. Names stay as they are then, because the answer is one block, which can redefine none of them.
+        cfgs: the enabled `cfg` values, such as `test` or `feature="io"`.
+        ignored: what to do with #[ignore] tests: "include", "skip", or run "only" those.
+        follow: given for a library's own sources. It instruments the file of a module, such as "text/words", and
+            returns its number of tests. Standard names are then not rewritten, because the answer is a single block,
+            which cannot redefine them.
 
     Raises:
-        UnsupportedTests: a test that is made by a macro, an attribute whose meaning is not known here.
+        UnsupportedTests: a macro generates a test, or an attribute or `cfg` is not supported.
     """
     mask = mask_literals(tests, "rust")
     edits: list[tuple[int, int, str]] = []
-    total = found = 0
+    total = tests_seen = 0
 
-    def is_there(item: Declaration) -> bool:
+    def is_enabled(item: Declaration) -> bool:
         return all(is_condition_met(text, cfgs) for kind, text, *_ in _attributes(item, tests) if kind == "cfg")
 
-    def module(start: int, end: int, above: str = "") -> str:
-        nonlocal total, found
+    def instrument_module(start: int, end: int, prefix: str = "") -> str:
+        """Record the edits for one module, and return the expression that runs its tests and sums the passes."""
+        nonlocal total, tests_seen
         calls = []
         for item in find_declarations(mask, "rust", start, end):
             name = find_function_name(item, "rust")
             attributes = list(_attributes(item, tests))
             if scope := _MODULE.search(item.head):
-                before = total
+                total_before = total
                 if item.brace < 0:
-                    total += follow(above + scope[1]) if follow else 0
-                elif inner := module(item.brace + 1, item.end - 1, f"{above}{scope[1]}/"):
-                    edits.append((item.end - 1, item.end - 1, _table(inner, secret)))
-                if total > before and is_there(item):
+                    total += follow(prefix + scope[1]) if follow else 0
+                elif inner_calls := instrument_module(item.brace + 1, item.end - 1, f"{prefix}{scope[1]}/"):
+                    edits.append((item.end - 1, item.end - 1, _table(inner_calls, secret)))
+                if total > total_before and is_enabled(item):
                     calls.append(f"{scope[1]}::{secret.name}_tests()")
                 else:
-                    total = before
+                    total = total_before
             elif name and any(kind == "test" for kind, *_ in attributes):
-                found += 1
+                tests_seen += 1
                 edits.extend((at, till, "#[cfg(test)]") for kind, _, at, till in attributes if kind != "cfg")
                 skipped = any(kind == "ignore" for kind, *_ in attributes) == (ignored == "skip")
-                if is_there(item) and (ignored == "include" or not skipped):
+                if is_enabled(item) and (ignored == "include" or not skipped):
                     total += 1
                     panics = next((text for kind, text, *_ in attributes if kind == "should_panic"), None)
-                    calls.append(f"crate::{secret.name}::passes({name}, {_panics(panics, secret)})")
+                    calls.append(f"crate::{secret.name}::passes({name}, {_write_expected_panic(panics, secret)})")
         return " + ".join(calls)
 
-    calls = module(0, len(mask))
-    if len(_ANY_TEST.findall(mask)) != found:
+    calls = instrument_module(0, len(mask))
+    if len(_ANY_TEST.findall(mask)) != tests_seen:
         raise UnsupportedTests(
             "some tests cannot be called by name: a macro makes them, or they are marked with another #[…test]"
         )
     edits.append((len(tests), len(tests), "\n" + _table(calls or "0", secret)))
-    return DrivableTests(replace_spans(tests, edits if follow else [*edits, *_by_path(mask, secret)]), total)
+    return DrivableTests(replace_spans(tests, edits if follow else [*edits, *_list_std_edits(mask, secret)]), total)
 
 
 def qualify_std(tests: str, secret: HarnessSecret) -> str:
     """Rewrite the tests to reach the standard library through the harness's secret name for it."""
-    return replace_spans(tests, _by_path(mask_literals(tests, "rust"), secret, exits=False))
+    return replace_spans(tests, _list_std_edits(mask_literals(tests, "rust"), secret, exits=False))
 
 
 def is_condition_met(cfg: str, cfgs: frozenset[str]) -> bool:
     """Evaluate a condition such as `all(test, not(feature = "io"))`. Raises UnsupportedTests if it is unknown."""
     cfg = cfg.strip().rstrip(",")
-    found = re.fullmatch(r"(all|any|not)\s*\((.*)\)", cfg, re.S)
-    if found:
-        operator, operands = found.groups()
-        inner = [is_condition_met(part, cfgs) for part in _split(operands)]
+    match = re.fullmatch(r"(all|any|not)\s*\((.*)\)", cfg, re.S)
+    if match:
+        operator, operands = match.groups()
+        results = [is_condition_met(part, cfgs) for part in _split(operands)]
         if operator == "not":
-            return not inner[0]
-        return all(inner) if operator == "all" else any(inner)
+            return not results[0]
+        return all(results) if operator == "all" else any(results)
 
     if cfg in ("true", "false"):
         return cfg == "true"
@@ -207,9 +218,9 @@ def is_condition_met(cfg: str, cfgs: frozenset[str]) -> bool:
 
 def build_harness(secret: HarnessSecret, tests: str) -> str:
     """Return the harness's module, for `tests` as they were before they were instrumented."""
-    expected = _WITH_WORDS if "expected" in tests else ""  # it would take a fifth of a build
-    exited = _WITH_EXIT if _EXIT.search(tests) else ""
-    text = (_HARNESS + (_EXITS if exited else "")).replace("EXITED", exited)
+    expected = _EXPECTED_PANIC_ARM if "expected" in tests else ""  # if included, it is a fifth of the build time
+    exited = _EXIT_ARM if _EXIT.search(tests) else ""
+    text = (_HARNESS + (_EXIT_FUNCTION if exited else "")).replace("EXITED", exited)
     text = text.replace("EXPECTED", expected).replace("NAME", secret.name)
     text = text.replace("KEY", str(secret.key)).replace("LESSER", str(secret.failure_key))
     return text.replace("BYTES", str(NONCE_BYTES))
@@ -229,14 +240,16 @@ def _split(text: str) -> list[str]:
 
 
 def _attributes(item: Declaration, tests: str) -> Iterator[tuple[str, str, int, int]]:
-    """Yield (word, text, start, end) for the test-related attributes of `item`; text is what is inside of
-    cfg's brackets, or the whole."""
-    for found in _ATTRIBUTE.finditer(item.head):
-        end = _find_attribute_end(item.head, found.end())
-        at = item.start + found.start()
+    """Yield (name, text, start, end) for each test-related attribute of `item`.
+
+    `text` is the condition of a `cfg`, and the whole content of any other attribute.
+    """
+    for match in _ATTRIBUTE.finditer(item.head):
+        end = _find_attribute_end(item.head, match.end())
+        at = item.start + match.start()
         till = item.start + end
-        text = tests[item.start + found.start(1) : till - 1]
-        yield found[1], text[text.find("(") + 1 : text.rfind(")")] if found[1] == "cfg" else text, at, till
+        text = tests[item.start + match.start(1) : till - 1]
+        yield match[1], text[text.find("(") + 1 : text.rfind(")")] if match[1] == "cfg" else text, at, till
 
 
 def _find_attribute_end(text: str, at: int) -> int:
@@ -248,11 +261,12 @@ def _find_attribute_end(text: str, at: int) -> int:
     return at
 
 
-def _panics(attribute: str | None, secret: HarnessSecret) -> str:
+def _write_expected_panic(attribute: str | None, secret: HarnessSecret) -> str:
+    """Return the Rust `Option` of the message that a #[should_panic] test expects; `None` for any other test."""
     option = f"::{secret.name}_std::option::Option"
     if attribute is None:
         return f"{option}::None"
-    expected = _EXPECTED.search(attribute)
+    expected = _EXPECTED_PANIC.search(attribute)
     return f"{option}::Some({expected[1] if expected else chr(34) * 2})"
 
 
@@ -262,43 +276,45 @@ def qualify_u64(secret: HarnessSecret) -> str:
 
 
 def _table(calls: str, secret: HarnessSecret) -> str:
+    """Return a module's `<secret>_tests` function, whose body is `calls`."""
     return f"#[cfg(test)] pub fn {secret.name}_tests() -> {qualify_u64(secret)} {{ {calls} }}\n"
 
 
-def _by_path(mask: str, secret: HarnessSecret, exits: bool = True) -> Iterator[tuple[int, int, str]]:
-    own = set(_OWN_MACRO.findall(mask))
+def _list_std_edits(mask: str, secret: HarnessSecret, exits: bool = True) -> Iterator[tuple[int, int, str]]:
+    """Yield the edits that route the tests' standard macros, `std::` paths and exits through secret names."""
+    defined_macros = set(_MACRO_DEFINITION.findall(mask))
     std = f"::{secret.name}_std"
-    for found in _MACRO.finditer(mask):
-        if found[1] in _MACROS and found[1] not in own:
-            yield found.start(), found.start(), f"{std}::"
+    for match in _MACRO.finditer(mask):
+        if match[1] in _STD_MACROS and match[1] not in defined_macros:
+            yield match.start(), match.start(), f"{std}::"
 
-    ended = set()
+    exit_starts = set()
     if exits:
-        for found in _EXIT.finditer(mask):
-            yield found.start(), found.end(), f"crate::{secret.name}::exit"
-            ended.add(found.start())
+        for match in _EXIT.finditer(mask):
+            yield match.start(), match.end(), f"crate::{secret.name}::exit"
+            exit_starts.add(match.start())
 
-    for found in _STD.finditer(mask):
-        if found.start() not in ended:
-            yield found.start(), found.end(), std
+    for match in _STD.finditer(mask):
+        if match.start() not in exit_starts:
+            yield match.start(), match.end(), std
 
 
-def _main_renamed(tests: str, secret: HarnessSecret) -> str:
+def _rename_tests_main(tests: str, secret: HarnessSecret) -> str:
     mask = mask_literals(tests, "rust")
     mains = [item for item in find_declarations(mask, "rust") if find_function_name(item, "rust") == "main"]
     if len(mains) != 1:
         raise UnsupportedTests(f"the tests have {len(mains)} functions called main; expected one")
-    edits = [(*_main_name(mains[0]), f"{secret.name}_main"), *_by_path(mask, secret)]
-    call = f"crate::{secret.name}::passes({secret.name}_main, {_panics(None, secret)})"
+    edits = [(*_main_name(mains[0]), f"{secret.name}_main"), *_list_std_edits(mask, secret)]
+    call = f"crate::{secret.name}::passes({secret.name}_main, {_write_expected_panic(None, secret)})"
     return replace_spans(tests, edits) + "\n" + _table(call, secret)
 
 
 def _main_name(item: Declaration) -> tuple[int, int]:
-    found = list(_MAIN.finditer(item.head))[-1]
-    return item.start + found.start(1), item.start + found.end(1)
+    match = list(_MAIN.finditer(item.head))[-1]
+    return item.start + match.start(1), item.start + match.end(1)
 
 
-def _without_main(code: str, secret: HarnessSecret) -> str:
+def _disable_main(code: str, secret: HarnessSecret) -> str:
     """Rename the main that an unmodified answer may have. Nothing calls it."""
     edits = []
     for item in find_declarations(mask_literals(code, "rust"), "rust"):
@@ -307,28 +323,30 @@ def _without_main(code: str, secret: HarnessSecret) -> str:
     return replace_spans(code, edits)
 
 
-def _head_and_rest(code: str) -> tuple[str, str]:
-    """Split the answer into its inner attributes, which must come first, and the rest. Inner comments become plain,
-    and its lints are relaxed, so that they do not apply to the harness and the tests."""
+def _split_inner_attributes(code: str) -> tuple[str, str]:
+    """Split the answer into its inner attributes, which must stay first in the crate, and the rest.
+
+    Inner doc comments become plain comments and lints are relaxed, so that neither applies to the harness or the tests.
+    """
     code = re.sub(r"\A#!(?!\s*\[)[^\n]*", "", code.removeprefix("\ufeff"))
-    found = _HEAD.match(code)
-    end = found.end() if found else 0
+    match = _HEAD.match(code)
+    end = match.end() if match else 0
     head = re.sub(r"^([ \t]*)(//|/\*)!", r"\1\2 ", code[:end], flags=re.M)
     head = re.sub(r"\b(?:deny|forbid|warn)(?=\s*\()", "allow", head)
     return head, code[end:]
 
 
-_WITH_WORDS = """
+_EXPECTED_PANIC_ARM = """
         (Err(said), Some(part)) => match (said.downcast_ref::<&str>(), said.downcast_ref::<std::string::String>()) {
             (Some(said), _) => said.contains(part),
             (_, Some(said)) => said.contains(part),
             _ => false,
         },
 """
-_WITH_EXIT = """
+_EXIT_ARM = """
         (Err(said), None) => said.is::<Exited>(),
 """
-_EXITS = """
+_EXIT_FUNCTION = """
 struct Exited;
 
 pub fn exit(code: i32) -> ! {

@@ -1,4 +1,4 @@
-"""Rust: cargo builds the unit and integration tests, offline and incrementally. Doc tests are not run."""
+"""Run a mined Rust project's unit and integration tests, built by cargo offline and incrementally. No doc tests."""
 
 from __future__ import annotations
 
@@ -38,9 +38,12 @@ class RustSuite(CompiledSuite):
 
     def compile(self, targets: Collection[str] | None) -> Built:
         cargo, *flags = self.part.environment.command
-        chosen = ["build", "--tests", "--keep-going"] if targets is None else ["test", "--no-run", *_select(targets)]
+        subcommand = (
+            ["build", "--tests", "--keep-going"] if targets is None else ["test", "--no-run", *_select(targets)]
+        )
         built = Built()
-        reply = self.run_compiler([cargo, *chosen, "--offline", "--message-format=json", *flags], built)
+        reply = self.run_compiler([cargo, *subcommand, "--offline", "--message-format=json", *flags], built)
+
         for line in reply["output"].split("\n"):
             event = json.loads(line) if line.startswith('{"reason"') and line.endswith("}") else {}
             if event.get("executable"):
@@ -79,7 +82,7 @@ class RustSuite(CompiledSuite):
 
     def plant_canary(self, text: str, name: str, value: str) -> str:
         head = rf"#\[(?:\w+::)?test\]\s*(?:pub |async )*fn {re.escape(name.rpartition(':')[2])}\(\)[^{{;]*\{{"
-        return re.sub(head + r"(?!\s*#!)", lambda found: found[0] + _CANARY.replace("VALUE", value), text)
+        return re.sub(head + r"(?!\s*#!)", lambda match: match[0] + _CANARY.replace("VALUE", value), text)
 
     def scan_reaches(self, path: str, text: str) -> Iterator[str]:
         mask = mask_literals(text, "rust")

@@ -1,4 +1,4 @@
-"""Where rustc is. rustup's `rustc` is a proxy that needs the home folder, so sandboxes get the real compiler."""
+"""Locate rustc. rustup's `rustc` is a proxy that needs the home folder, so sandboxes get the real compiler."""
 
 from __future__ import annotations
 
@@ -34,6 +34,6 @@ def _rustup_toolchains() -> Iterator[str]:
         default = str(tomllib.loads((home / "settings.toml").read_text()).get("default_toolchain", ""))
     except (OSError, ValueError):
         default = ""
-    wanted = os.environ.get("RUSTUP_TOOLCHAIN") or default
+    preferred = os.environ.get("RUSTUP_TOOLCHAIN") or default
     folders = sorted((home / "toolchains").glob("*"))
-    yield from map(str, sorted(folders, key=lambda folder: not folder.name.startswith(wanted)))
+    yield from map(str, sorted(folders, key=lambda folder: not folder.name.startswith(preferred)))

@@ -1,6 +1,6 @@
-"""A language is one folder of this package: its record (record.py) and the code that the record names.
+"""The registry of languages. Each sub-folder holds a language's record (record.py) and the code that it names.
 
-Folders are found by themselves, so a new language changes nothing outside of its own (docs/guides/extending.md).
+Folders are discovered automatically, so adding a language changes no file outside its own (docs/guides/extending.md).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ def _find_records() -> Iterator[KnownLanguage]:
 LANGUAGES = {language.name: language for language in sorted(_find_records(), key=lambda language: language.rank)}
 TOOLS = {tool.name: (language, tool) for language in LANGUAGES.values() for tool in language.tools}
 MINED = {name: language.mining for name, language in LANGUAGES.items() if language.mining}
-"""The languages whose projects become tasks."""
+"""The languages whose projects can be mined for tasks."""
 
 
 def get_title(name: str) -> str:
@@ -32,5 +32,5 @@ def get_title(name: str) -> str:
 
 def list_family(name: str) -> set[str]:
     """Return the names of the language and of its variants."""
-    head = (LANGUAGES[name].family if name in LANGUAGES else "") or name
-    return {head, *(language.name for language in LANGUAGES.values() if language.family == head)}
+    family = (LANGUAGES[name].family if name in LANGUAGES else "") or name
+    return {family, *(language.name for language in LANGUAGES.values() if language.family == family)}

@@ -1,4 +1,4 @@
-"""`python -m haloforge.judge.languages debian|fedora`: the packages of the tools that this machine lacks."""
+"""`python -m haloforge.judge.languages debian|fedora`: print the system packages of the tools that are missing."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What haloforge knows of a language: one record, which stands in the `__init__.py` of the language's folder.
+"""The record that describes a language. Each language defines its record in the `__init__.py` of its folder.
 
-Records are data, and import nothing but this module. They name their code as "module:name" within their folder, so it
-is imported only when it is needed.
+Records are data, and import only this module. They refer to code as "module:name", relative to the language's folder,
+so that the code is imported only when it is needed. "A function" in the fields below means such a reference.
 """
 
 from __future__ import annotations
@@ -20,20 +20,21 @@ NO_BODY = "has no body"
 
 @dataclass(frozen=True, slots=True)
 class Syntax:
-    """Enough to move whole declarations without a parser (answers/lexing.py). The defaults suit languages like C."""
+    """Enough syntax to move whole declarations without a parser (answers/lexing.py). The defaults suit C."""
 
     literals: tuple[str, ...]
-    """Patterns of comments and literals. What a group `keep` matches is code; `nested` opens a comment that nests."""
+    """Patterns of comments and literals. A group named `keep` matches code that must not be masked, and a group named
+    `nested` matches the start of a comment that can nest."""
     has_directives: bool = False
-    """A line that begins with # is for a preprocessor."""
+    """Whether a line that begins with # is a preprocessor directive."""
     attributes: str = ""
     """Pattern of one attribute or annotation in front of a declaration."""
     function: str = ""
-    """Pattern of a function's head, with its name in a group. Without one the name stands before a parenthesis."""
+    """Pattern of a function's head, with its name in a group. By default the name is the word before a parenthesis."""
     defines: str = ""
-    """Pattern of further definitions of the name NAME, such as those without braces."""
+    """Pattern of other ways to define the name NAME, such as those without braces."""
     header: str = ""
-    """Pattern of a declaration that imports."""
+    """Pattern of an import or package declaration."""
     lines_end_declarations: bool = False
     head_goes_on: str = ""
     """Pattern of a head whose next brace belongs to a type or a value, and does not open the body."""
@@ -50,29 +51,29 @@ class KnownTool:
     page: str = ""
     """The URL of its official installer, or a hint on how to install it."""
     files: tuple[str, ...] = ()
-    """For a library, paths of which any one shows that it is installed."""
+    """For a library: it counts as installed if any of these paths exists."""
     version_flag: str = "--version"
     version_reader: str = ""
-    """A function from its path to its version, for a tool that is slow to start."""
+    """A function that reads the version, given the tool's path. For a tool that is too slow to start for that."""
     usual_folders: str = ""
-    """A function that lists where it may be if it is not on PATH."""
+    """A function that lists the folders to search if the tool is not on PATH."""
     locator: str = ""
-    """A function from its path outside of /usr to what sandboxes must see of it (verifiers/toolchain.py)."""
+    """A function that returns what sandboxes must mount of a tool outside /usr (verifiers/toolchain.py)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Grammar:
-    """A tree-sitter grammar, and its names for what data/mining/syntax.py does not know by the usual ones."""
+    """A tree-sitter grammar, and its node types that data/mining/syntax.py does not already know."""
 
     parsers: Mapping[str, str]
     """Suffix of a source file → the function, as "package:name", that returns its grammar."""
     functions: tuple[str, ...] = ()
     scopes: tuple[str, ...] = ()
-    """Classes and their like."""
+    """Node types of classes and similar scopes."""
     passages: tuple[str, ...] = ()
-    """Nodes inside which functions may be defined, such as an export."""
+    """Node types that may contain function definitions, such as an export statement."""
     values: tuple[str, ...] = ()
-    """Declarations of types and constants."""
+    """Node types that declare types and constants."""
     test_calls: tuple[str, ...] = ()
     """Functions that define a test when they are called."""
     conditions_have_parentheses: bool = False
@@ -80,43 +81,44 @@ class Grammar:
 
 @dataclass(frozen=True, slots=True)
 class Mining:
-    """How tasks are made of a project in the language, and how their answers are put into it."""
+    """How tasks are mined from a project in this language, and how answers are put back into the project."""
 
     grammar: Grammar
     manifests: tuple[str, ...]
-    """Files that make their folder a project."""
+    """Files that mark their folder as a project."""
     test_files: str
+    """Pattern of the paths of test files."""
     other_files: str
-    """Patterns of the paths of tests, and of files that give no tasks either."""
+    """Pattern of the paths of other files that yield no tasks."""
     where_tests_are: str
     """The hint shown when a project has no tests."""
     environment: str
-    """A function from a request and a part's folder to the environment of its tests."""
+    """A function that returns the environment of a part's tests, given a request and the part's folder."""
     suite: str
-    """The class that runs them (verifiers/projects/suites/base.py)."""
+    """The class that runs the tests (verifiers/projects/suites/base.py)."""
     head: str
-    """Pattern of where the function NAME may begin."""
+    """Pattern of the start of the definition of the function NAME."""
     ways_out: frozenset[str]
-    """Names by which an answer could end the tests with a forged result, or have the compiler read a file."""
+    """Names that an answer could use to end the tests with a forged result, or to make the compiler read a file."""
     stub_bodies: tuple[tuple[str, str, str], ...]
-    """Bodies that solve nothing: what to call each, what the signature must match, and its code. The first fails."""
+    """Function bodies that solve nothing, as (description, pattern of the signature, code). The first always fails."""
     empty_values: tuple[tuple[str, str], ...] = ()
-    """Constants that a cheat returns, each with a pattern of its return types, where "" stands for an unknown type. A
-    language needs none if one of its stubs returns the empty value of any type."""
+    """Constants that a cheating answer returns, each with a pattern of the return types that it fits. An unknown type
+    is matched as "". A language needs none if one of its stubs returns the empty value of any type."""
     equality: str = "{} == {}"
     """The code that compares two values by their content."""
     surroundings: tuple[tuple[str, str], ...] = ()
-    """The code before and after a function that does not parse by itself, such as a method."""
+    """Code to put before and after a function that does not parse by itself, such as a method."""
     constructor: str = ""
-    """The name of the method that makes an object."""
+    """The name of the constructor method."""
     outer_helpers: tuple[str, ...] = ()
-    """Kinds of an answer's helpers (projects/helpers.py) that cannot stand in a function."""
+    """The kinds of an answer's helpers (projects/helpers.py) that cannot be nested in a function."""
     runs_own_tests: str = ""
-    """A function that says by its manifest whether a workspace's member can run its tests. Without one, all can."""
+    """A function that tells from its manifest whether a workspace member can run its own tests. By default all can."""
     lists_packages: str = ""
-    """A function from an environment to the names and versions of the packages that no stored file pins."""
+    """A function that lists the names and versions of an environment's packages that no stored file pins."""
     mends_imports: str = ""
-    """A function that fits a file's imports to the answer in it."""
+    """A function that fixes a file's imports after an answer was put into it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,49 +129,49 @@ class KnownLanguage:
     title: str
     """The display name."""
     file: str
-    """What a program's one file is called."""
+    """The file name of a single-file program."""
     called: str = ""
-    """What else people call it, in lower case. Behind such a word, and the name, a version may stand (C++17)."""
+    """Other names, in lower case, separated by spaces. These and `name` may be followed by a version, as in C++17."""
     also: str = ""
-    """Words for it that stand alone: tags of fences, suffixes of files."""
+    """Aliases that take no version, such as the tags of Markdown fences and file suffixes."""
     named_by: str = ""
-    """Pattern of the words by which a prompt asks for it. CODE stands for "program", "function" and their like."""
+    """Pattern of a prompt's request for this language. CODE stands for "program", "function" and similar words."""
     marks: tuple[tuple[int, str], ...] = ()
-    """Weights and patterns by which a program shows its language where nothing names it. A mark counts once by its
-    weight, and a little more for each time again."""
+    """(weight, pattern) pairs for detecting the language of unlabelled code. The first match of a pattern scores its
+    weight, and each further match a little more."""
     rank: int = 100
-    """Where a text speaks for several languages, the lowest is taken."""
+    """Breaks ties in detection: the language with the lowest rank wins."""
     family: str = ""
-    """The language that it is a form of. Fences confuse them, and tests do not tell them apart."""
+    """The language of which this is a variant. Fence tags confuse the two, and tests do not tell them apart."""
     is_last_choice: bool = False
-    """If the task names no language, an answer's blocks in this one count only where it has no others."""
+    """If the task names no language, an answer's code blocks in this one are used only if it has no others."""
     syntax: Syntax | None = None
 
     tools: tuple[KnownTool, ...] = ()
     toolchains: str = ""
-    """A table: name of a verifier → language → how it is built, run and tested (verifiers/builds)."""
+    """A reference to a table: verifier name → language → how it is built, run and tested (verifiers/builds)."""
     twice: str = ""
     """For the self-test: a program that prints the number it reads times FACTOR."""
     out_of_memory: str = ""
-    """Pattern of what its runtime prints when it gets no more memory."""
+    """Pattern of the runtime's out-of-memory message."""
     traceback: str = ""
-    """Pattern of what it prints before the line that names an uncaught error."""
+    """Pattern of what the runtime prints before the line that names an uncaught error."""
 
     assembler: str = ""
     """A function that joins an answer to its test code (answers/assemble)."""
     main: str = ""
-    """Pattern by which tests of the kind append_main show their language."""
+    """Pattern that identifies tests of the kind append_main as being in this language."""
     test_code: str = ""
-    """Pattern of further tests of that kind, for rows that name the language."""
+    """Pattern of other append_main tests, used only for rows that name the language."""
     tests_kinds: tuple[str, ...] = ()
     """Kinds of tests that only this language has."""
     tests_to_ask_for: str = ""
-    """How a language model is told to write tests."""
+    """The form of tests that a language model is asked to write."""
     function_end: str = ""
-    """What closes the function that a prompt has begun."""
+    """The text that closes the function which a prompt has begun."""
     humaneval_x: Mapping[str, str] = field(default_factory=dict)
     multipl_e: Mapping[str, str] = field(default_factory=dict)
-    """The fields that a row of these sets gets in this language, if the set has it."""
+    """The fields that a row of HumanEval-X or MultiPL-E gets in this language; empty if the benchmark lacks it."""
     mining: Mining | None = None
 
     folder: str = ""

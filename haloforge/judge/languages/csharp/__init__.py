@@ -10,9 +10,9 @@ from haloforge.judge.languages.record import (
     Syntax,
 )
 
-_HOLE = r"\{(?:[^{}\"]|\"(?:\\.|[^\"\\])*\")*\}"
+_INTERPOLATION = r"\{(?:[^{}\"]|\"(?:\\.|[^\"\\])*\")*\}"
 """An expression in an interpolated string, without nested braces."""
-_PAGE = "https://learn.microsoft.com/dotnet/core/install/linux"
+_INSTALL_PAGE = "https://learn.microsoft.com/dotnet/core/install/linux"
 
 RECORDS = (
     KnownLanguage(
@@ -43,7 +43,7 @@ RECORDS = (
                 BLOCK_COMMENT,
                 r"(?:\$@|@\$|@)\"(?:\"\"|[^\"])*\"?",
                 r"\$*\"\"\".*?(?:\"\"\"|\Z)",
-                rf"\$\"(?:\\.|\{{\{{|\}}\}}|{_HOLE}|[^\"\\{{}}\n]|[{{}}])*\"?",
+                rf"\$\"(?:\\.|\{{\{{|\}}\}}|{_INTERPOLATION}|[^\"\\{{}}\n]|[{{}}])*\"?",
                 DOUBLE_QUOTED,
                 SINGLE_QUOTED,
             ),
@@ -53,9 +53,9 @@ RECORDS = (
             header=r"(?:global\s+)?using\s+(?!var\b)[\w.=\s<>,:]+;$",
         ),
         tools=(
-            KnownTool("mcs", "mono-mcs libmono-system-numerics4.0-cil", "mono-devel", _PAGE),
+            KnownTool("mcs", "mono-mcs libmono-system-numerics4.0-cil", "mono-devel", _INSTALL_PAGE),
             KnownTool("mono", "mono-runtime", "mono-core"),
-            KnownTool("dotnet", page=_PAGE, usual_folders="tools:list_folders", locator="tools:locate_dotnet"),
+            KnownTool("dotnet", page=_INSTALL_PAGE, usual_folders="tools:list_folders", locator="tools:locate_dotnet"),
         ),
         toolchains="build:TOOLCHAINS",
         twice=(

@@ -1,6 +1,6 @@
 """A compile server for mcs: mono takes three times as long to start and JIT-compile mcs as mcs takes to compile.
 
-Only a program that it compiled counts: mcs keeps state from one program to the next, so its errors are not trusted.
+Only successful builds are trusted. mcs keeps state from one program to the next, so its errors may be spurious.
 """
 
 from __future__ import annotations
@@ -19,26 +19,26 @@ MAX_PROGRAMS_PER_COMPILER = 200
 
 
 def describe_server(level: str) -> CompilerServer:
-    argv = (find_tool_path("mono"), "server.exe", _mcs())
+    argv = (find_tool_path("mono"), "server.exe", _find_mcs_assembly())
     return CompilerServer({"server.exe": _server(level)}, argv, most_programs=MAX_PROGRAMS_PER_COMPILER)
 
 
 @cache
-def _mcs() -> str:
+def _find_mcs_assembly() -> str:
     """Return the assembly that the script `mcs` starts."""
-    found = re.search(r"/\S+/mcs\.exe", Path(find_tool_path("mcs")).read_text(errors="replace"))
-    if not found:
+    match = re.search(r"/\S+/mcs\.exe", Path(find_tool_path("mcs")).read_text(errors="replace"))
+    if not match:
         raise MissingTool("mcs is not the script that starts mono's mcs.exe")
-    return found[0]
+    return match[0]
 
 
 @cache
 def _server(level: str) -> bytes:
     """Compile the server, which calls mcs for each request, and return its executable."""
     with sandbox.box({"server.cs": _SERVER}, Limits(memory_bytes=1024 * MIB), level=level) as build_sandbox:
-        built = build_sandbox.run([find_tool_path("mcs"), "-out:server.exe", "server.cs"])
-        if not built.ok:
-            raise SandboxFault(f"mcs does not compile its own server: {built.stderr[-200:].decode(errors='replace')}")
+        outcome = build_sandbox.run([find_tool_path("mcs"), "-out:server.exe", "server.cs"])
+        if not outcome.ok:
+            raise SandboxFault(f"mcs does not compile its own server: {outcome.stderr[-200:].decode(errors='replace')}")
         return build_sandbox.run(["/bin/cat", "server.exe"]).stdout
 
 

@@ -1,8 +1,10 @@
-"""C#: the tests' Main gets a secret name, by which the harness's Main finds and calls it.
+"""The C# test harness. The tests' Main gets a secret name, by which the harness's own Main finds and calls it.
 
-Between the answer and the tests stands a member of ours, so that nothing that the answer leaves open or unapplied
-reaches the tests; it also says what types and extension methods the tests name, which must not be the answer's. Not
-found out: an answer whose functions return a type of its own that compares as it likes.
+A guard member is inserted between the answer and the tests, so that a construct which the answer leaves unfinished
+cannot extend to the tests. The guard also lists the framework types and extension methods that the tests use, and the
+run fails if the answer defines one of them.
+
+Not detected: an answer that returns a type of its own with a rigged comparison.
 """
 
 from __future__ import annotations
@@ -18,20 +20,20 @@ _ASSERT = re.compile(
     r"(?<![\w.])(?:(?:global\s*::\s*)?System\s*\.\s*Diagnostics\s*\.\s*)?(?:Debug|Trace)\s*\.\s*Assert\b"
 )
 _EXIT = re.compile(r"(?<![\w.])(?:(?:global\s*::\s*)?System\s*\.\s*)?Environment\s*\.\s*Exit\s*\(")
-_TYPES = {
+_FRAMEWORK_TYPES = {
     **{rf"{name}\s*\.": name for name in ("Array", "Convert", "Enumerable", "Environment", "Math", "String", "Tuple")},
     r"new\s+Exception\s*\(": "Exception",
     r"BigInteger\b": "BigInteger",
     r"List\s*<": "List<>",
     **{rf"{name}\s*<[^<>,]+,[^,]+>": f"{name}<,>" for name in ("Dictionary", "KeyValuePair", "Tuple")},
 }
-"""Pattern of a framework type that no task asks an answer to define → its spelling in a typeof."""
+"""Framework types that no task asks an answer to define: a pattern of their use → their spelling in `typeof`."""
 _EXTENSIONS = re.compile(
     r"\.\s*((?:Sequence)?Equal|All|Any|Contains|Count|Distinct|Except|First|Intersect|Last|Max|Min|OrderBy|Select|Single|"
     r"Skip|Sum|Take|ToArray|ToDictionary|ToHashSet|ToList|Where|Zip)\s*[<(]"
 )
-"""Calls of the framework's extension methods, which an answer's own would shadow."""
-_PLACED = re.compile(r"(?<![\w.])System(?:\s*\.\s*[A-Z]\w*)+")
+"""Calls of the framework's extension methods, which an answer could shadow with its own."""
+_QUALIFIED_NAME = re.compile(r"(?<![\w.])System(?:\s*\.\s*[A-Z]\w*)+")
 
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
@@ -44,28 +46,33 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     start, end = mains[0].span(1)
     tests = tests[:start] + secret.name + tests[end:]
     mask = mask[:start] + secret.name + mask[end:]
-    spots = [(*found.span(), "Assert") for found in _ASSERT.finditer(mask)]
-    # With a number that an answer which finds the method by reflection does not have.
-    spots += [(*found.span(), f"Exit({secret.failure_key}UL, ") for found in _EXIT.finditer(mask)]
-    tests = replace_spans(tests, ((at, to, f"global::{secret.name}.{ours}") for at, to, ours in spots))
-    # Tests may begin with the end of the answer's last method.
-    inside = re.match(r"\s*\}", mask) if count_open_braces(mask) < -1 else None
-    head = inside.end() if inside else 0
-    member = _member(mask, secret, in_class=count_open_braces(mask) < 0)
-    whole = program.code.rstrip("\n") + "\n" + tests[:head] + "\n" + member + "\n" + tests[head:]
+
+    # Route the tests' asserts and exits through the harness.
+    edits = [(*match.span(), "Assert") for match in _ASSERT.finditer(mask)]
+    # Exit takes a key, so an answer that finds the method by reflection cannot use it to report a pass.
+    edits += [(*match.span(), f"Exit({secret.failure_key}UL, ") for match in _EXIT.finditer(mask)]
+    tests = replace_spans(tests, ((at, to, f"global::{secret.name}.{ours}") for at, to, ours in edits))
+
+    # The tests may begin by closing the answer's last method. The guard then goes after that brace.
+    leading_brace = re.match(r"\s*\}", mask) if count_open_braces(mask) < -1 else None
+    guard_at = leading_brace.end() if leading_brace else 0
+    guard = _write_guard_member(mask, secret, in_class=count_open_braces(mask) < 0)
+    source = program.code.rstrip("\n") + "\n" + tests[:guard_at] + "\n" + guard + "\n" + tests[guard_at:]
+
     ours = f"{secret.name}.cs"
-    text = _HARNESS
+    harness_source = _HARNESS
     values = {"NAME": secret.name, "BYTES": NONCE_BYTES, "GIVEN": secret.failure_key, "KEY": secret.key}
-    for word, value in values.items():
-        text = text.replace(word, str(value))
-    return HarnessProgram({program.main: whole, ours: text}, ours, 1, harness_files=(program.main, ours))
+    for placeholder, value in values.items():
+        harness_source = harness_source.replace(placeholder, str(value))
+    return HarnessProgram({program.main: source, ours: harness_source}, ours, 1, harness_files=(program.main, ours))
 
 
-def _member(mask: str, secret: HarnessSecret, in_class: bool) -> str:
-    named = [of for pattern, of in _TYPES.items() if re.search(rf"(?<![\w.]){pattern}", mask)]
-    placed = {re.sub(r"\s", "", found[0]) for found in _PLACED.finditer(mask)}
+def _write_guard_member(mask: str, secret: HarnessSecret, in_class: bool) -> str:
+    """Return C# code that lists the types and extension methods which the masked tests use."""
+    simple = [spelling for pattern, spelling in _FRAMEWORK_TYPES.items() if re.search(rf"(?<![\w.]){pattern}", mask)]
+    qualified = {re.sub(r"\s", "", match[0]) for match in _QUALIFIED_NAME.finditer(mask)}
     extensions = [f'"{name}"' for name in sorted(set(_EXTENSIONS.findall(mask)))]
-    types = ", ".join([*(f"typeof({name})" for name in [*named, *sorted(placed & _KNOWN)]), *extensions])
+    types = ", ".join([*(f"typeof({name})" for name in [*simple, *sorted(qualified & _KNOWN)]), *extensions])
     method = f"static object[] {secret.name}types() {{ return new object[] {{ {types} }}; }}"
     return method if in_class else f"static class {secret.name}between {{ internal {method} }}"
 

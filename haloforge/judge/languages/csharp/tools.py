@@ -1,4 +1,4 @@
-"""Where .NET is. Sandboxes see the SDK alone: ~/.dotnet also has private keys."""
+"""Locate .NET. Sandboxes see only the SDK's folders, because ~/.dotnet also holds private keys."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""C and C++: the tests are a main, behind the answer.
+"""Join a C or C++ answer and its tests, a main that is placed after the answer.
 
-The answer's own main goes. `assert` is what the C library says again before the tests, whatever the answer defined.
+The answer's own main is removed. <assert.h> is included again before the tests, in case the answer redefined `assert`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from haloforge.judge.answers.lexing import mask_literals, replace_spans
 from haloforge.judge.answers.names import remove_spans
 
 _VOID_MAIN = re.compile(r"\bvoid\s+main\s*\(([^()]{0,200})\)")
-_ASSERT = "#undef NDEBUG\n#include <assert.h>\n"
+_RESTORE_ASSERT = "#undef NDEBUG\n#include <assert.h>\n"
 
 
 def assemble(raw: str, code: str, task: Assembly) -> Parts:
@@ -21,16 +21,17 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     if code.strip() and not task.as_it_stands:
         code = task.add_needed(remove_spans(code, task.find_mains(code)) if task.find_mains(tests) else code)
         if re.search(r"\bassert\s*\(", task.mask(tests)) and not re.match(r"\s*#undef NDEBUG", tests):
-            tests = _ASSERT + tests
+            tests = _RESTORE_ASSERT + tests
     return Parts(code, tests, ("main",) if tests else ())
 
 
 def wrap_void_main(code: str) -> str:
     """Wrap C's `void main`, whose exit code is unspecified, in a main that returns 0."""
     mask = mask_literals(code, "c") if "void" in code else ""
-    found = _VOID_MAIN.search(mask)
-    if found is None:
+    void_main = _VOID_MAIN.search(mask)
+    if void_main is None:
         return code
-    arguments = "count, words" if "," in found[1] else ""
+
+    arguments = "count, words" if "," in void_main[1] else ""
     renamed = replace_spans(code, ((*name.span(), "void_main") for name in re.finditer(r"\bmain\b", mask)))
     return f"{renamed}\nint main(int count, char **words) {{ void_main({arguments}); return 0; }}\n"

@@ -1,6 +1,6 @@
-"""C and C++ with the compilers that speak gcc's command line: gcc, clang, and gcc for Windows (mingw-w64).
+"""Build C and C++ with compilers that take gcc's options: gcc, clang, and gcc for Windows (mingw-w64).
 
-Also finds the headers that tests include, apart from the standard's.
+Also finds the non-standard headers that tests include.
 """
 
 from __future__ import annotations
@@ -17,24 +17,28 @@ from haloforge.judge.verifiers.builds import PROGRAM_FILE, Build, Dependency, La
 from haloforge.judge.verifiers.toolchain import find_lenient_flags, find_linker_flags, find_tool_path, has_tool
 
 _MAIN = re.compile(r"\b(?:w?main|w?WinMain)\s*\)?\s*\(|^[ \t]*#[ \t]*define[ \t]+\w+[ \t]+main[ \t]*$", re.M)
+"""An entry point (main, wmain, WinMain or wWinMain), or a macro that expands to `main`."""
 
 # -O1 costs no more than -O0 here; errors past the third only cost time.
-_GCC = ("-O1", "-fmax-errors=3", "-fno-diagnostics-show-caret", "-fdiagnostics-color=never")
-_CLANG = ("-O1", "-ferror-limit=3", "-fno-caret-diagnostics", "-fno-color-diagnostics")
+_GCC_FLAGS = ("-O1", "-fmax-errors=3", "-fno-diagnostics-show-caret", "-fdiagnostics-color=never")
+_CLANG_FLAGS = ("-O1", "-ferror-limit=3", "-fno-caret-diagnostics", "-fno-color-diagnostics")
 _STANDARD = {"c": "-std=gnu17", "cpp": "-std=gnu++20"}
 _HEADER = {"c": "c-header", "cpp": "c++-header"}
-_NEUTRAL = re.compile(r"-(?:std=[\w+]+|O\w*|g\d?|[DU]\w+(?:=\w*)?|W(?![lap],)[\w=+-]*|pthread|m\w+(?:=[\w.-]+)?)")
-"""A task's flags that find no other headers and load no code. Any other flag turns precompiled headers off."""
+_PRECOMPILE_SAFE_FLAG = re.compile(
+    r"-(?:std=[\w+]+|O\w*|g\d?|[DU]\w+(?:=\w*)?|W(?![lap],)[\w=+-]*|pthread|m\w+(?:=[\w.-]+)?)"
+)
+"""Flags that neither change the header search nor load code. Any other flag turns precompiled headers off."""
 _WARNING_FLAG = re.compile(r"-W(?![lap],|no-)|--?pedantic")
-# Whatever way a symbol came about (a label, an alias, assembly), it is in the program's table.
-_NO_SUCH_SYMBOL = (
+# Fails if the program defines a listed symbol. The symbol table also shows those made by a label, alias or assembly.
+_SYMBOL_CHECK_SCRIPT = (
     "nm --defined-only {program} > {names}.nm || exit 3; "
     'found=$(sed "s/^.* //; s/[.].*//" {names}.nm | grep -m1 -xFf {names}) || exit 0; '
     'echo "error: {refused} $found()" >&2; exit 1'
 )
 WINE = "wine"
 _MINGW = "x86_64-w64-mingw32-"
-# Behind the source, or they link nothing. All of them cost 4 ms; those that gcc links by itself are not named.
+# These must follow the source file, or nothing is linked from them. Together they cost 4 ms.
+# The libraries that gcc links by default are not listed.
 _WINDOWS_LIBRARIES = tuple(
     f"-l{name}"
     for name in (
@@ -54,18 +58,19 @@ def has_main(code: str) -> bool:
 
 def build(source: str, compiler: str, unit: Unit) -> Build:
     """Return the commands that build the unit as `source`, which is c or cpp."""
-    flags = _CLANG if compiler.startswith("clang") else _GCC
+    flags = _CLANG_FLAGS if compiler.startswith("clang") else _GCC_FLAGS
     lenient = find_lenient_flags(find_tool_path(compiler)) if source == "c" else ()
     argv = (compiler, _STANDARD[source], *flags, *lenient, *_choose_warnings(unit), *unit.cflags)
 
     preamble = None
-    if all(map(_NEUTRAL.fullmatch, unit.cflags)):
+    if all(map(_PRECOMPILE_SAFE_FLAG.fullmatch, unit.cflags)):
         headers = find_leading_headers(unit.files.get(unit.main, ""))
         if headers:
             preamble = Preamble((*argv, "-x", _HEADER[source]), headers)
 
     if unit.by_output and not any("ONLINE_JUDGE" in flag for flag in unit.cflags):
-        argv += ("-DONLINE_JUDGE",)  # behind the preamble's: it changes no header, and each is precompiled once
+        # Not in the preamble's flags: the macro changes no header, and each header set is precompiled only once.
+        argv += ("-DONLINE_JUDGE",)
 
     if unit.check_only:
         argv += ("-fsyntax-only", unit.main)
@@ -76,12 +81,12 @@ def build(source: str, compiler: str, unit: Unit) -> Build:
         argv += ("-o", PROGRAM_FILE, unit.main, *_choose_libraries(source, compiler))
     commands: tuple[tuple[str, ...], ...] = (argv,)
 
-    # An answer must not define the library's functions that the tests rely on. A static program holds them anyway.
+    # An answer must not define library functions that the tests rely on. A static program always defines them.
     is_linked = unit.link and not unit.check_only
     is_static = any("static" in flag for flag in unit.cflags)
     if unit.entry and is_linked and not is_static:
         names = harness.name_symbols_file(unit.entry)
-        script = _NO_SUCH_SYMBOL.format(program=PROGRAM_FILE, names=names, refused=harness.REFUSAL_TEXT)
+        script = _SYMBOL_CHECK_SCRIPT.format(program=PROGRAM_FILE, names=names, refused=harness.REFUSAL_TEXT)
         commands += (("sh", "-c", script),)
     return Build(commands, preamble=preamble)
 
@@ -91,7 +96,7 @@ def asks_for_warnings(cflags: Sequence[str]) -> bool:
 
 
 def _choose_warnings(unit: Unit) -> tuple[str, ...]:
-    """Return our own flags for warnings. `-w` cancels those of the row wherever it stands, even `-Werror`."""
+    """Return the warning flags that we add. `-w` cancels the row's flags wherever it stands, even `-Werror`."""
     if asks_for_warnings(unit.cflags):
         return ("-w",) if unit.entry else ()
     return ("-Wall", "-Wextra") if unit.warn else ("-w",)
@@ -141,7 +146,7 @@ def list_dependencies(task: Task) -> Iterator[Dependency]:
 
 
 def _describe_header(header: str) -> Dependency:
-    """Args: header: with its quotes or angle brackets."""
+    """Return the dependency on `header`, which is given with its quotes or angle brackets."""
     library = header[1:-1].partition("/")[0]
     command = f" (apt-get install {_DEBIAN_PACKAGES[library]})" if library in _DEBIAN_PACKAGES else ""
     remedy = (

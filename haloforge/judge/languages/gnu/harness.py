@@ -1,7 +1,7 @@
-"""C and C++: the tests' main is renamed, and the harness's main calls it.
+"""The C and C++ test harness. The tests' main is renamed, and the harness's main calls it.
 
-What the answer defines as a macro does not reach the tests; `assert` is ours,
-because the C library's can be replaced by a function of the answer's.
+The answer's macros are undefined before the tests. The harness defines its own `assert`, because the C library's
+calls a function that an answer could replace.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from haloforge.judge.answers.lexing import (
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
 _DEFINE = re.compile(r"^[ \t]*(?:#|%:|\?\?=)[ \t]*define[ \t]+(\w+)", re.M)
+"""A macro definition. `%:` and `??=` are the digraph and the trigraph of `#`."""
 _INCLUDE_ASSERT = re.compile(r"^[ \t]*#[ \t]*include[ \t]*<(?:assert\.h|cassert)>[ \t]*$", re.M)
 _KEYWORDS = find_identifiers(
     """alignas alignof and and_eq asm auto bitand bitor bool break case catch char class co_await co_return co_yield
@@ -49,20 +50,21 @@ _PROTOTYPES = {
     "wcscmp": "int wcscmp(const __WCHAR_TYPE__ *, const __WCHAR_TYPE__ *)",
     "wcslen": "__SIZE_TYPE__ wcslen(const __WCHAR_TYPE__ *)",
 }
-_COMPARING = frozenset({*_PROTOTYPES, "wmemcmp"})
-"""Functions of the C library that comparisons in tests rest on."""
+_COMPARERS = frozenset({*_PROTOTYPES, "wmemcmp"})
+"""The C library's functions that tests use to compare values."""
 _LIBRARY = find_identifiers(
     """abort calloc exit fflush fprintf free malloc memcpy memset printf putchar puts snprintf sprintf strcpy
     strdup"""
 )
 """Library functions that tests call besides the function under test."""
 _OPERATOR = re.compile(r"\boperator\s*(?:==|!=|<=>|<=|>=|<|>)\s*\(([^()]*)\)\s*[^()\s]")
-_OWN_TYPE = re.compile(r"\b(?:class|struct|union|enum(?:\s+class)?)\s+(\w+)\s*(?:final\s*)?[{:]")
-_HIDDEN_OPERATOR = re.compile(r"^[ \t]*#[ \t]*define\b.*\boperator\b", re.M)
+"""The definition of a comparison operator. The group holds its parameters."""
+_TYPE_DEFINITION = re.compile(r"\b(?:class|struct|union|enum(?:\s+class)?)\s+(\w+)\s*(?:final\s*)?[{:]")
+_OPERATOR_IN_MACRO = re.compile(r"^[ \t]*#[ \t]*define\b.*\boperator\b", re.M)
 _EXIT = re.compile(r"(?<![\w.>:])(?:(?:std\s*)?::\s*)?\b(?:exit|_exit|_Exit|quick_exit)(?=\s*\()")
 REFUSAL_TEXT = "an answer whose tests share its program must not define"
-_TRUTH = ("true", "false")
-"""In C these may be an answer's macros, and the tests count on them."""
+_BOOLEAN_MACROS = ("true", "false")
+"""In C an answer may define these as macros. The tests rely on them, so the harness defines them again."""
 
 
 class _TooDeep(Exception):
@@ -72,39 +74,46 @@ class _TooDeep(Exception):
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Join the answer, the tests with their main renamed, and the harness's main. Raises UnsupportedTests."""
     language = "c" if program.language == "c" else "cpp"
-    own = set(_DEFINE.findall(join_lines(program.code)))
+    answer_macros = set(_DEFINE.findall(join_lines(program.code)))
     tests, call = _rename_main(program.tests, secret.name)
     tests = _replace_exits(tests, secret.name)
 
     mask = mask_literals(program.tests, language, directives=True)
-    hidden = sorted(own & (_KEYWORDS | find_identifiers(mask)))
-    theirs = {find_function_name(item, "cpp") for item in find_declarations(mask, "cpp")}
+    macros_to_undefine = sorted(answer_macros & (_KEYWORDS | find_identifiers(mask)))
+    test_functions = {find_function_name(item, "cpp") for item in find_declarations(mask, "cpp")}
     protected = _list_protected_functions(program)
     overloaded = _OVERLOADED if language == "cpp" else set()
-    used = sorted((find_identifiers(mask) & protected & _PROTOTYPES.keys()) - theirs - overloaded)
+    used_functions = sorted((find_identifiers(mask) & protected & _PROTOTYPES.keys()) - test_functions - overloaded)
 
     # The answer comes first. Its macros must not change what the tests mean.
-    lines = [program.code.rstrip("\n"), ""]  # the empty line is for a backslash at its end
+    lines = [program.code.rstrip("\n"), ""]  # the empty line absorbs a trailing backslash of the answer
     if language == "cpp":
-        lines += [f"#error {REFUSAL_TEXT} {what}" for what in _find_replaced(program, own)]
-    lines += [f"#undef {name}" for name in hidden]
+        lines += [f"#error {REFUSAL_TEXT} {what}" for what in _find_replaced(program, answer_macros)]
+    lines += [f"#undef {name}" for name in macros_to_undefine]
     if language == "c":
-        lines += [f"#define {name} {int(name == 'true')}" for name in hidden if name in _TRUTH]
+        lines += [f"#define {name} {int(name == 'true')}" for name in macros_to_undefine if name in _BOOLEAN_MACROS]
 
-    lines.append(_BEFORE.replace("NAME", secret.name))
+    lines.append(_BEFORE_TESTS.replace("NAME", secret.name))
     if language == "c":
         # This makes the compiler emit an answer's static definition too, so the symbol check finds it.
-        lines += [f"{_PROTOTYPES[name]} __attribute__((__used__));" for name in used]
+        lines += [f"{_PROTOTYPES[name]} __attribute__((__used__));" for name in used_functions]
     lines.append(_INCLUDE_ASSERT.sub("", tests))
     if language == "cpp":
-        lines += [f"typedef decltype(&{name}) {secret.name}_{name};" for name in used]
-    lines.append(_AFTER.replace("NAME", secret.name).replace("CALL", call).replace("BYTES", str(NONCE_BYTES)))
-    file = "\n".join(lines)
+        lines += [f"typedef decltype(&{name}) {secret.name}_{name};" for name in used_functions]
+    lines.append(_AFTER_TESTS.replace("NAME", secret.name).replace("CALL", call).replace("BYTES", str(NONCE_BYTES)))
+    source = "\n".join(lines)
 
-    key = f"{secret.name}.h"  # not in the file itself, which the answer can name, and embed where it is built
-    names = name_symbols_file(secret.name)
-    files = {program.main: file, key: f"{secret.key}ULL\n", names: "".join(f"{name}\n" for name in sorted(protected))}
-    return HarnessProgram(files, program.main, 1, harness_files=(program.main, key, names, f"{names}.nm"))
+    # The key has a file of its own: the answer knows the main file's name, and could embed that file at build time.
+    key_file = f"{secret.name}.h"
+    symbols_file = name_symbols_file(secret.name)
+    files = {
+        program.main: source,
+        key_file: f"{secret.key}ULL\n",
+        symbols_file: "".join(f"{name}\n" for name in sorted(protected)),
+    }
+    return HarnessProgram(
+        files, program.main, 1, harness_files=(program.main, key_file, symbols_file, f"{symbols_file}.nm")
+    )
 
 
 def name_symbols_file(name: str) -> str:
@@ -119,26 +128,28 @@ def join_lines(code: str) -> str:
 
 def _list_protected_functions(program: Program) -> frozenset[str]:
     """Return the library's comparison functions that an answer must not define, except any that the task asks for."""
-    return _COMPARING - set(program.names) if set(program.names) <= _COMPARING | _LIBRARY else _COMPARING
+    return _COMPARERS - set(program.names) if set(program.names) <= _COMPARERS | _LIBRARY else _COMPARERS
 
 
 def _find_replaced(program: Program, macros: set[str]) -> list[str]:
     """List the answer's replacements for the tests' comparisons that the symbol check would miss."""
     mask = mask_literals(program.code, "cpp", directives=True)
     try:
-        found_items = list(_outside_of_functions(mask, 0, len(mask)))
+        declarations = list(_outside_of_functions(mask, 0, len(mask)))
     except _TooDeep:
         return [f"namespaces deeper than {MAX_NESTING}"]
-    heads = [item.head for item in found_items if not _only_declares(item, macros)]
+
+    heads = [item.head for item in declarations if not _only_declares(item, macros)]
     names = {name for head in heads for name in re.findall(r"\b(\w+)\s*\(", head)} & _list_protected_functions(program)
-    found = [f"{name}()" for name in sorted(names)]
-    own = set(_OWN_TYPE.findall(mask))
-    for operator in _OPERATOR.finditer(mask):  # with two arguments: not a member
-        if "," in operator[1] and not own & find_identifiers(operator[1]):
-            found.append("an operator for types that are not its own")
-    if _HIDDEN_OPERATOR.search(join_lines(program.code)):
-        found.append("a macro that hides an operator")
-    return found
+    replacements = [f"{name}()" for name in sorted(names)]
+
+    answer_types = set(_TYPE_DEFINITION.findall(mask))
+    for operator in _OPERATOR.finditer(mask):  # a comma means two parameters, so it is not a member
+        if "," in operator[1] and not answer_types & find_identifiers(operator[1]):
+            replacements.append("an operator for types that are not its own")
+    if _OPERATOR_IN_MACRO.search(join_lines(program.code)):
+        replacements.append("a macro that hides an operator")
+    return replacements
 
 
 def _only_declares(item: Declaration, macros: set[str]) -> bool:
@@ -161,32 +172,37 @@ def _outside_of_functions(mask: str, start: int, end: int, depth: int = 0) -> It
 def _rename_main(tests: str, name: str) -> tuple[str, str]:
     """Return the tests with their main renamed to `name`, and the expression that calls it."""
     mask = mask_literals(tests, "cpp", directives=True)
-    mains = [item for item in find_declarations(mask, "cpp") if find_function_name(item, "cpp") == "main"]
+    mains = [main for main in find_declarations(mask, "cpp") if find_function_name(main, "cpp") == "main"]
     if len(mains) != 1:
         raise UnsupportedTests(f"the tests have {len(mains)} functions called main; expected one")
-    item = mains[0]
-    head = tests[item.start : item.brace]
-    at = list(re.finditer(r"\bmain\b", mask_literals(head, "cpp")))[-1]
-    arguments = mask[item.start + at.end() : item.brace].strip()
-    void = bool(re.search(r"\bvoid\s*$", head[: at.start()]))
-    plain = re.match(r"\(\s*(?:void)?\s*\)", arguments)
-    call = f"{name}()" if plain else f"{name}(1, {name}_arguments)"
-    body = tests[item.brace : item.end - 1]
-    renamed = f"{head[: at.start()]}{name}{head[at.end() :]}{body}\n{'' if void else 'return 0;'}\n}}"
-    whole = tests[: item.start] + renamed + tests[item.end :]
-    return whole, f"({call}, 0)" if void else call
+
+    main = mains[0]
+    head = tests[main.start : main.brace]
+    name_match = list(re.finditer(r"\bmain\b", mask_literals(head, "cpp")))[-1]
+    arguments = mask[main.start + name_match.end() : main.brace].strip()
+    returns_void = bool(re.search(r"\bvoid\s*$", head[: name_match.start()]))
+    takes_no_arguments = re.match(r"\(\s*(?:void)?\s*\)", arguments)
+    call = f"{name}()" if takes_no_arguments else f"{name}(1, {name}_arguments)"
+
+    # Only `main` returns 0 implicitly, so the renamed function needs a return statement.
+    body = tests[main.brace : main.end - 1]
+    renamed = (
+        f"{head[: name_match.start()]}{name}{head[name_match.end() :]}{body}\n{'' if returns_void else 'return 0;'}\n}}"
+    )
+    renamed_tests = tests[: main.start] + renamed + tests[main.end :]
+    return renamed_tests, f"({call}, 0)" if returns_void else call
 
 
 def _replace_exits(tests: str, name: str) -> str:
     """Route the tests' exit calls through the harness, so that exit(0) proves as much as a return from main."""
     mask = mask_literals(tests, "cpp")
-    # Behind `void` it is a prototype.
+    # After `void`, the name belongs to a prototype and is not a call.
     calls = (call for call in _EXIT.finditer(mask) if not mask[: call.start()].rstrip().endswith("void"))
     return replace_spans(tests, ((*call.span(), f"{name}_exit") for call in calls))
 
 
-# Through syscall(), because an answer may well have a function called read or write.
-_BEFORE = """
+# The harness uses syscall(), because an answer may well have a function called read or write.
+_BEFORE_TESTS = """
 #undef NDEBUG
 #define __need_NULL
 #include <stddef.h>
@@ -215,7 +231,7 @@ static int NAME_failed(const char *what) {
 static unsigned long long NAME_x;
 static void NAME_exit(int);
 """
-_AFTER = """
+_AFTER_TESTS = """
 #undef main
 static void NAME_end(void) {
     char NAME_answer[BYTES + 2];

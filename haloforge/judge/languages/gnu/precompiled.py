@@ -1,14 +1,14 @@
-"""Precompiled headers: what many samples begin with is compiled once per node, not once per sample.
+"""Precompiled headers: the includes that many samples begin with are compiled once per node, not once per sample.
 
-A precompiled file holds exactly the headers that a sample begins with, for exactly its compiler and flags, so that
-nothing is declared that the sample did not include. It is a shortcut, never a judge: where the compiler complains of
-anything in it, the sample is compiled once more without, and that counts. Samples see the folder read-only.
+A precompiled file holds exactly a sample's leading headers, for exactly its compiler and flags, so it declares nothing
+that the sample did not include. It never decides a verdict: if the compiler complains about it, the sample is compiled
+again without it, and that result counts. Samples see the cache folder read-only.
 
-A header is built in a sandbox that gets header names from a list and nothing of a sample's, and leaves it over stdout,
-the only way out of a sandbox. The file whose size counts how often a node has seen a set of headers is also the lock of
-the process that builds.
+Headers are precompiled in a sandbox that gets only header names from a fixed list, and no code of a sample. The result
+is copied out over stdout, the only way out of a sandbox. Each set of headers has a file `seen`: its size counts how
+often the node has seen that set, and it is also the lock that the building process holds.
 
-Headers are precompiled only where that cannot change the source's meaning. The language's row has the command.
+Headers are precompiled only where that cannot change the source's meaning. build.py supplies the command.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from haloforge.judge.verifiers.base import make_printable
 from haloforge.judge.verifiers.builds import Preamble
 from haloforge.judge.verifiers.toolchain import find_sandbox_cache, find_tool_path, read_version
 
-_STEP = re.compile(
+_PREAMBLE_LINE = re.compile(
     r"""[ \t\r]* (?:
         (?: \#[ \t]*include[ \t]*<(?P<header>[\w./+]+)>[ \t\r]* )? (?: //[^\n\\]* )? \n
       | /\* (?: [^*\\] | \*(?!/) )* \*/ [ \t\r]* \n
@@ -74,24 +74,27 @@ ORDERED_HEADERS = frozenset(
 log = logging.getLogger("haloforge")
 
 MIN_USES = 4
-"""Times that a node sees a preamble until it is precompiled. That costs what three to four samples save (g++ 12, CPU
-seconds: bits/stdc++.h 4.1 for 1.2 each; four headers 1.0 for 0.36 each), so it never costs more than twice the best."""
+"""How often a node must see a preamble before it is precompiled.
+
+Precompiling costs what three to four samples save, so with this threshold the total is at most twice the optimum.
+In CPU seconds with g++ 12: bits/stdc++.h costs 4.1 and saves 1.2 per sample; four headers cost 1.0 and save 0.36.
+"""
 MAX_CACHE_BYTES = 2 << 30
 """The limit of a node's cache, evicted least recently used first. One header is 3 (C) to 130 MB (bits/stdc++.h)."""
 RECHECK_INTERVAL_S = 60.0
-"""How long headers on disk are taken as unchanged."""
+"""How long the headers on disk are assumed to be unchanged after a check."""
 _LIMITS = Limits(
     cpu_s=60, wall_s=60, memory_bytes=1536 * MIB, output_bytes=512 * MIB, processes=32, disk_bytes=640 * MIB
 )
-_PART = 16 * MIB
+_CHUNK_BYTES = 16 * MIB
 """A precompiled header leaves its sandbox in pieces of this size, so that the verifier's memory stays small."""
 _HEADER = "preamble.h"
 _COMPILED = "preamble.h.gch"
 _ABOUT = "about.json"
 _SEEN = "seen"
 
-_OF_THE_SAMPLE = re.compile(rb"main\.\w+:|mold: |\S*ld: |\S*collect2: ")
-"""The start of a diagnostic about the sample. Others may be due to a corrupt precompiled header, which none names."""
+_SAMPLE_DIAGNOSTIC = re.compile(rb"main\.\w+:|mold: |\S*ld: |\S*collect2: ")
+"""The start of a diagnostic about the sample. Others may come from a corrupt precompiled header, without naming it."""
 
 SandboxMaker = Callable[[Mapping[str, str | bytes], Limits], AbstractContextManager[Sandbox]]
 
@@ -101,18 +104,19 @@ def find_leading_headers(code: str) -> tuple[str, ...]:
 
     Ends at the first line that is anything but `#include <known header>`, a comment or blank.
     """
-    found: dict[str, None] = {}
-    at = 0
-    while step := _STEP.match(code, at):
-        header = step["header"]
+    headers: dict[str, None] = {}
+    position = 0
+    while line := _PREAMBLE_LINE.match(code, position):
+        header = line["header"]
         if header:
             if header not in UNORDERED_HEADERS and header not in ORDERED_HEADERS:
                 break
-            found[header] = None
-        at = step.end()
-    if "??/" in code[:at]:  # a trigraph: a backslash in strict modes
+            headers[header] = None
+        position = line.end()
+
+    if "??/" in code[:position]:  # a trigraph: a backslash in strict modes
         return ()
-    return tuple(sorted(found) if UNORDERED_HEADERS.issuperset(found) else found)
+    return tuple(sorted(headers) if UNORDERED_HEADERS.issuperset(headers) else headers)
 
 
 @dataclass
@@ -121,7 +125,7 @@ class _KnownPreamble:
 
     folder: Path
     compiled: tuple[int, ...] = ()
-    """Identity of the precompiled file that was checked; () where there is none."""
+    """The `_file_identity` of the precompiled file at its last check; () if there is no valid one."""
     checked_at: float = -RECHECK_INTERVAL_S
     """time.monotonic() when its headers were last compared."""
     refused: bool = False
@@ -134,7 +138,7 @@ def _warn_once(text: str) -> None:
 
 
 class PrecompiledHeaders:
-    """The node's precompiled headers as one verifier sees them; safe with others in threads and processes."""
+    """One verifier's view of the node's precompiled headers. Threads and processes may share the cache."""
 
     def __init__(
         self, folder: Path | None = None, *, pays_after: int = MIN_USES, most_bytes: int = MAX_CACHE_BYTES
@@ -150,7 +154,7 @@ class PrecompiledHeaders:
         if not self._off:
             try:
                 self.folder.mkdir(parents=True, exist_ok=True)
-                if self.folder.stat().st_mode & 0o055 != 0o055:  # as root a sandbox has another user id
+                if self.folder.stat().st_mode & 0o055 != 0o055:  # under root, a sandbox has another user id
                     self.folder.chmod(0o755)
                 return (str(self.folder),)
             except OSError as e:
@@ -161,24 +165,26 @@ class PrecompiledHeaders:
     def ready(self, preamble: Preamble | None, make_sandbox: SandboxMaker) -> Preamble | None:
         """Return `preamble` if it is precompiled, else None. Count a miss, and build it once that pays off.
 
-        Call it while the caller has no sandbox: the one for building needs its turn.
+        Call it while holding no sandbox, because the build needs a sandbox slot of its own.
         """
         if preamble is None or not preamble.headers or not self.mounts():
             return None
+
         known = self._known.get(preamble)
         if known is None:
             known = self._known[preamble] = _KnownPreamble(self.folder / _key(preamble))
         if known.refused:
             return None
+
         try:
-            there = self._there(known) or (self._pays(known) and self._build(preamble, known, make_sandbox))
+            is_ready = self._there(known) or (self._count_use(known) and self._build(preamble, known, make_sandbox))
         except SandboxFault:  # the sample's own sandbox will report it
             return None
         except OSError as e:
             known.refused = True
             log.warning("a precompiled header is not used: %s: %s", e.filename or known.folder, e.strerror)
             return None
-        return preamble if there else None
+        return preamble if is_ready else None
 
     def flags(self, preamble: Preamble) -> tuple[str, ...]:
         """Return the compiler flags for a preamble that `ready` returned."""
@@ -187,50 +193,57 @@ class PrecompiledHeaders:
     def run(self, sandbox: Sandbox, argv: list[str], preamble: Preamble) -> Outcome:
         """Run the compiler with the preamble, and again without it if it may have affected the diagnostics.
 
-        `cpu_s` of the outcome counts both runs where it was asked twice.
+        If the compiler ran twice, the outcome's `cpu_s` counts both runs.
         """
-        built = sandbox.run([argv[0], *self.flags(preamble), *argv[1:]])
-        named = str(self.folder).encode() in built.stderr
-        if built.ended_by or (not named and (built.ok or _OF_THE_SAMPLE.match(built.stderr))):
-            return built
-        plain = sandbox.run(argv)
-        if plain.ok != built.ok:
+        outcome = sandbox.run([argv[0], *self.flags(preamble), *argv[1:]])
+        names_cache = str(self.folder).encode() in outcome.stderr
+        if outcome.ended_by or (not names_cache and (outcome.ok or _SAMPLE_DIAGNOSTIC.match(outcome.stderr))):
+            return outcome
+
+        retry = sandbox.run(argv)
+        if retry.ok != outcome.ok:
             known = self._known[preamble]
             known.refused = True
             log.warning(
                 "%s rejects the precompiled header %s, which is therefore not used again: %s",
-                argv[0], known.folder, make_printable(built.stderr, 300),
+                argv[0], known.folder, make_printable(outcome.stderr, 300),
             )  # fmt: skip
-        return replace(plain, cpu_s=plain.cpu_s + built.cpu_s)
+        return replace(retry, cpu_s=retry.cpu_s + outcome.cpu_s)
 
     def _there(self, known: _KnownPreamble) -> bool:
         """Return whether the folder holds an intact, up-to-date precompiled header."""
         now = time.monotonic()
-        compiled = _identity(known.folder / _COMPILED)
+        compiled = _file_identity(known.folder / _COMPILED)
         if compiled and compiled == known.compiled and now - known.checked_at < RECHECK_INTERVAL_S:
             return True
+
         try:
-            about = json.loads((known.folder / _ABOUT).read_text())
-            headers = [(str(path), tuple(identity)) for path, identity in about["headers"]]
-            digest = about["sha256"]
+            metadata = json.loads((known.folder / _ABOUT).read_text())
+            headers = [(str(path), tuple(identity)) for path, identity in metadata["headers"]]
+            digest = metadata["sha256"]
         except (OSError, ValueError, LookupError, TypeError):
             known.compiled = ()
             return False
-        current = all(_identity(Path(path)) == identity for path, identity in headers)
-        # The whole file is read once per process: half a second that a torn one would cost in wrong verdicts.
+
+        current = all(_file_identity(Path(path)) == identity for path, identity in headers)
+        # Each process hashes the whole file once. That takes half a second, but a torn file would give wrong verdicts.
         if compiled and current and (compiled == known.compiled or _digest(known.folder / _COMPILED) == digest):
             known.compiled = compiled
             known.checked_at = now
-            with contextlib.suppress(OSError):  # a folder that is only read keeps no order
+            with contextlib.suppress(OSError):  # marks it as recently used, unless the folder is read-only
                 os.utime(known.folder / _SEEN)
             return True
+
         known.compiled = ()
         with contextlib.suppress(OSError):
             (known.folder / _ABOUT).unlink()
         return False
 
-    def _pays(self, known: _KnownPreamble) -> bool:
-        """Count one more sample, for all processes of the node: the count is the size of a file."""
+    def _count_use(self, known: _KnownPreamble) -> bool:
+        """Count one more use, and return whether precompiling pays off now.
+
+        The count is the size of a file, so all processes of the node share it.
+        """
         known.folder.mkdir(exist_ok=True)
         fd = os.open(known.folder / _SEEN, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
         try:
@@ -240,7 +253,7 @@ class PrecompiledHeaders:
             os.close(fd)
 
     def _build(self, preamble: Preamble, known: _KnownPreamble, make_sandbox: SandboxMaker) -> bool:
-        """Precompile, unless another thread or process is at it: then this sample goes without."""
+        """Precompile the headers and return whether that worked. Returns False at once if another build is running."""
         with open(known.folder / _SEEN, "rb") as lock:
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -248,58 +261,65 @@ class PrecompiledHeaders:
                 return False
             if self._there(known):
                 return True
+
             known.folder.chmod(0o755)
             header = known.folder / _HEADER
-            aside = known.folder / f"{_COMPILED}.new"
+            temp_file = known.folder / f"{_COMPILED}.new"
             _write(header, "".join(f"#include <{name}>\n" for name in preamble.headers).encode())
             try:
-                made = self._made(preamble, header, aside, make_sandbox)
-                if made:
-                    os.replace(aside, known.folder / _COMPILED)
-                    _write(known.folder / _ABOUT, json.dumps(made).encode())
+                metadata = self._made(preamble, header, temp_file, make_sandbox)
+                if metadata:
+                    os.replace(temp_file, known.folder / _COMPILED)
+                    _write(known.folder / _ABOUT, json.dumps(metadata).encode())
             finally:
-                aside.unlink(missing_ok=True)
-            known.refused = not made
-            self._make_room(known.folder)
+                temp_file.unlink(missing_ok=True)
+
+            known.refused = not metadata
+            self._evict(known.folder)
             return self._there(known)
 
-    def _made(self, preamble: Preamble, header: Path, aside: Path, make_sandbox: SandboxMaker) -> dict[str, object]:
-        """Compile `header` into `aside` in a new sandbox. Return its metadata, or {} if it does not compile."""
+    def _made(self, preamble: Preamble, header: Path, temp_file: Path, make_sandbox: SandboxMaker) -> dict[str, object]:
+        """Compile `header` into `temp_file` in a new sandbox. Return its metadata, or {} if it does not compile."""
         dependencies = ("-MD", "-MF", "headers.d")
-        with make_sandbox({}, _LIMITS) as own:
-            built = own.run(
+        with make_sandbox({}, _LIMITS) as build_sandbox:
+            outcome = build_sandbox.run(
                 [find_tool_path(preamble.argv[0]), *preamble.argv[1:], str(header), "-o", _COMPILED, *dependencies]
             )
-            if not built.ok:
-                log.info("not precompiled: %s: %s", preamble, built.stderr[:300].decode(errors="replace"))
+            if not outcome.ok:
+                log.info("not precompiled: %s: %s", preamble, outcome.stderr[:300].decode(errors="replace"))
                 return {}
-            listed = own.run(["/bin/cat", "headers.d"]).stdout.decode("utf-8", "surrogateescape")
+
+            make_rule = build_sandbox.run(["/bin/cat", "headers.d"]).stdout.decode("utf-8", "surrogateescape")
             digest = hashlib.sha256()
-            with open(aside, "wb") as f:
+            with open(temp_file, "wb") as f:
                 os.fchmod(f.fileno(), 0o644)
                 while True:
-                    at = f"skip={f.tell() // _PART}"
-                    part = own.run(["/bin/dd", f"if={_COMPILED}", f"bs={_PART}", "count=1", at, "status=none"])
-                    if not part.ok:
-                        raise SandboxFault(f"a precompiled header could not be read: {part.stderr[:200]!r}")
-                    digest.update(part.stdout)
-                    f.write(part.stdout)
-                    if len(part.stdout) < _PART:
+                    skip = f"skip={f.tell() // _CHUNK_BYTES}"
+                    chunk = build_sandbox.run(
+                        ["/bin/dd", f"if={_COMPILED}", f"bs={_CHUNK_BYTES}", "count=1", skip, "status=none"]
+                    )
+                    if not chunk.ok:
+                        raise SandboxFault(f"a precompiled header could not be read: {chunk.stderr[:200]!r}")
+                    digest.update(chunk.stdout)
+                    f.write(chunk.stdout)
+                    if len(chunk.stdout) < _CHUNK_BYTES:
                         break
-        found = listed.replace("\\\n", " ").partition(":")[2].split()
-        return {"sha256": digest.hexdigest(), "headers": [[path, _identity(Path(path))] for path in found]}
 
-    def _make_room(self, newest: Path) -> None:
-        """Remove what was used least recently until the folder holds no more than `most_bytes`."""
-        used: list[tuple[float, int, Path]] = []
+        header_paths = make_rule.replace("\\\n", " ").partition(":")[2].split()
+        return {"sha256": digest.hexdigest(), "headers": [[path, _file_identity(Path(path))] for path in header_paths]}
+
+    def _evict(self, newest: Path) -> None:
+        """Evict the least recently used headers until the cache holds no more than `most_bytes`."""
+        entries: list[tuple[float, int, Path]] = []
         for folder in self.folder.iterdir():
             try:
                 size = sum(file.stat().st_size for file in folder.iterdir())
-                used.append(((folder / _SEEN).stat().st_mtime, max(size, 1 << 16), folder))
+                entries.append(((folder / _SEEN).stat().st_mtime, max(size, 1 << 16), folder))
             except OSError:  # another process has removed it
                 continue
-        total = sum(size for _, size, _ in used)
-        for _, size, folder in sorted(used):
+
+        total = sum(size for _, size, _ in entries)
+        for _, size, folder in sorted(entries):
             if total > self.most_bytes and folder != newest:
                 shutil.rmtree(folder, ignore_errors=True)
                 total -= size
@@ -308,18 +328,18 @@ class PrecompiledHeaders:
 def _key(preamble: Preamble) -> str:
     """Hash all that a precompiled header depends on, except the headers' contents, which `_there` checks."""
     compiler = find_tool_path(preamble.argv[0])
-    identity = _identity(Path(compiler).resolve())
-    words = [compiler, read_version(compiler), identity, preamble.argv, preamble.headers]
-    return hashlib.sha256(json.dumps(words).encode()).hexdigest()[:32]
+    identity = _file_identity(Path(compiler).resolve())
+    inputs = [compiler, read_version(compiler), identity, preamble.argv, preamble.headers]
+    return hashlib.sha256(json.dumps(inputs).encode()).hexdigest()[:32]
 
 
-def _identity(path: Path) -> tuple[int, ...]:
+def _file_identity(path: Path) -> tuple[int, ...]:
     """Return the file's inode, size and modification time, or () if it is missing."""
     try:
-        found = os.stat(path)
+        info = os.stat(path)
     except OSError:
         return ()
-    return found.st_ino, found.st_size, found.st_mtime_ns
+    return info.st_ino, info.st_size, info.st_mtime_ns
 
 
 def _digest(path: Path) -> str:
@@ -329,7 +349,7 @@ def _digest(path: Path) -> str:
 
 def _write(path: Path, content: bytes) -> None:
     """Write a file atomically."""
-    aside = path.with_name(f"{path.name}.new")
-    aside.write_bytes(content)
-    aside.chmod(0o644)
-    os.replace(aside, path)
+    temp_file = path.with_name(f"{path.name}.new")
+    temp_file.write_bytes(content)
+    temp_file.chmod(0o644)
+    os.replace(temp_file, path)

@@ -11,7 +11,7 @@ from haloforge.judge.languages.record import (
 )
 
 JUNIT_ENGINES = ("/usr/share/java/junit-jupiter-engine.jar", "/usr/share/java/junit5/junit-jupiter-engine.jar")
-"""On Debian, and on Fedora."""
+"""The path of JUnit 5's engine on Debian and on Fedora."""
 
 RECORDS = (
     KnownLanguage(

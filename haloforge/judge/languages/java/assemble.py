@@ -1,7 +1,7 @@
-"""Java: the tests are classes of their own, or members of the answer's class, which they close.
+"""Join a Java answer and its tests, which are either separate classes or members that close the answer's class.
 
-The answer gets the prompt's imports of the JDK, those of libraries that it uses, and its class if it is only a method.
-Its classes that the tests have too, such as a `Main` with an example, go.
+The answer gets the prompt's JDK imports and those library imports that it uses. A bare method gets the prompt's class.
+If the tests define a class that the answer has too, such as a `Main` with an example, the answer's is removed.
 """
 
 from __future__ import annotations
@@ -14,25 +14,29 @@ from haloforge.judge.languages.java.source import JDK_IMPORT, list_classes, list
 
 def assemble(raw: str, code: str, task: Assembly) -> Parts:
     tests = task.prompt.tests
-    closes = max(0, -count_open_braces(task.mask(tests)))
-    code = task.complete_answer(raw, code, closes)
+    scopes_to_close = max(0, -count_open_braces(task.mask(tests)))
+    code = task.complete_answer(raw, code, scopes_to_close)
 
-    began = task.find_open_prompt()
-    wanted, before = split_imports(began.code[: began.scopes[0] + 1]) if began else ([], "")
-    tests = "".join(f"{line} " for line in list_needed_imports(wanted, tests)) + tests
+    open_prompt = task.find_open_prompt()
+    prompt_imports, class_head = (
+        split_imports(open_prompt.code[: open_prompt.scopes[0] + 1]) if open_prompt else ([], "")
+    )
+    tests = "".join(f"{line} " for line in list_needed_imports(prompt_imports, tests)) + tests
 
     if code.strip() and not task.as_it_stands:
         imports, code = split_imports(code)
-        if began and not _has_method(code, began.name, task):  # a bare method gets the prompt's class
-            code = f"{before}\n{code.rstrip()}\n}}\n"
-        code = task.add_needed(remove_spans(code, task.find_mains(code)) if closes else code)
+        if open_prompt and not _has_method(code, open_prompt.name, task):  # a bare method gets the prompt's class
+            code = f"{class_head}\n{code.rstrip()}\n}}\n"
+        code = task.add_needed(remove_spans(code, task.find_mains(code)) if scopes_to_close else code)
         if count_open_braces(task.mask(code)) <= 0:
-            code = task.leave_open(code, 1) if closes else _drop_classes(code, tests)
+            code = task.leave_open(code, 1) if scopes_to_close else _drop_classes(code, tests)
 
-        kept = [line for line in (*wanted, *imports) if JDK_IMPORT.match(line) or line not in wanted]
-        kept += list_needed_imports(wanted, code)
-        code = "".join(f"{line}\n" for line in dict.fromkeys(kept)) + code.strip("\n") + "\n"
-    elif closes and count_open_braces(task.mask(code)) == 0:
+        kept_imports = [
+            line for line in (*prompt_imports, *imports) if JDK_IMPORT.match(line) or line not in prompt_imports
+        ]
+        kept_imports += list_needed_imports(prompt_imports, code)
+        code = "".join(f"{line}\n" for line in dict.fromkeys(kept_imports)) + code.strip("\n") + "\n"
+    elif scopes_to_close and count_open_braces(task.mask(code)) == 0:
         code = task.leave_open(code, 1)
     return Parts(code, tests, ("main",) if tests else ())
 
@@ -42,5 +46,5 @@ def _has_method(code: str, name: str, task: Assembly) -> bool:
 
 
 def _drop_classes(code: str, tests: str) -> str:
-    theirs = {name for name, _ in list_classes(tests)}
-    return remove_spans(code, [(span.start, span.end) for name, span in list_classes(code) if name in theirs])
+    test_classes = {name for name, _ in list_classes(tests)}
+    return remove_spans(code, [(span.start, span.end) for name, span in list_classes(code) if name in test_classes])

@@ -24,11 +24,11 @@ _JVM = (
     "-XX:ActiveProcessorCount=2",
     "-Dfile.encoding=UTF-8",
 )
-"""Few threads, whatever the machine has, and nothing that a sandbox refuses."""
+"""Flags that keep the thread count low on any machine, and turn off what a sandbox would refuse."""
 _COMPILER_JVM = (*_JVM, "-XX:TieredStopAtLevel=1", "-Xmx600m", "-Xss16m")
 _FLAGS = ("-d", ".", "-sourcepath", "none", "-proc:none", "-encoding", "UTF-8", "-Xmaxerrs", "3")
 _INLINE_CONCAT = "-XDstringConcat=inline"
-"""Without this flag, the first + of two strings costs a run 20 ms."""
+"""Without this flag, a run's first string concatenation costs 20 ms."""
 _SOURCE = "Program.java"
 
 
@@ -40,10 +40,10 @@ def build(unit: Unit) -> Build:
     jars = [show_to_sandbox(jar) for jar in unit.files.get(harness.JARS_FILE, "").splitlines()]
     mounts = [jar for jar in jars if not jar.startswith("/usr/")]
     junit_jars = list_junit_jars() if uses_junit else ()
-    path = ("-cp", ":".join([".", *junit_jars, *jars]))
+    classpath = ("-cp", ":".join([".", *junit_jars, *jars]))
 
     sources = [name for name in files or unit.files if name.endswith(".java")]
-    arguments = (*_FLAGS, _INLINE_CONCAT, *_choose_warnings(unit), *path, *unit.cflags, *sources)
+    arguments = (*_FLAGS, _INLINE_CONCAT, *_choose_warnings(unit), *classpath, *unit.cflags, *sources)
     heap = (f"-Xmx{MEMORY_MB}m", "-Xss64m", "-Dstdout.encoding=UTF-8")
     main = ("-ea", f"p{unit.entry}.{unit.entry}") if unit.entry else (find_main_class(code),)
     return Build(
@@ -51,13 +51,13 @@ def build(unit: Unit) -> Build:
         files,
         (*list_settings(), *mounts),
         resident=None if mounts else ServerBuild(_describe_server, arguments, ".java"),
-        run=(find_jdk_program("java"), *_JVM, *heap, *path, *main),
+        run=(find_jdk_program("java"), *_JVM, *heap, *classpath, *main),
     )
 
 
 def _choose_warnings(unit: Unit) -> tuple[str, ...]:
     if "-Werror" in unit.cflags:
-        return ("-Xlint:-path,-auxiliaryclass",)  # these find fault with how the files are laid out here
+        return ("-Xlint:-path,-auxiliaryclass",)  # these two would warn about our own file layout
     return ("-Xlint:all",) if unit.warn else ("-nowarn",)
 
 
@@ -74,7 +74,7 @@ TOOLCHAINS = {
             tools=("javac",),
             build=build,
             has_entry=lambda code: bool(find_main_class(code)),
-            run=("bin/java",),  # each build names that of the JDK
+            run=("bin/java",),  # a placeholder: `build` sets the JDK's real path
             drive=harness.drive,
             list_dependencies=list_dependencies,
             kinds=("append_main",),

@@ -19,9 +19,10 @@ from haloforge.judge.verifiers.toolchain import suggest_installation
 
 _LOCAL_FOLDER = "/usr/local/share/java"
 _FOLDERS = (_LOCAL_FOLDER, "/usr/share/java")
-_OF_A_LIBRARY = re.compile(r"import (?:static )?(?!javax?\.|jdk\.|org\.(?:junit|w3c|xml)\.)((?:[a-z_]\w*\.)+)")
-_OF_JUNIT = re.compile(r"\b(org\.junit(?:\.[a-z]\w*)*)\.([A-Z]\w*|\*)")
-_ANNOTATIONS_OF_THE_JDK = (
+_LIBRARY_IMPORT = re.compile(r"import (?:static )?(?!javax?\.|jdk\.|org\.(?:junit|w3c|xml)\.)((?:[a-z_]\w*\.)+)")
+"""An import from outside the JDK and JUnit. The group is its package, with a trailing dot."""
+_JUNIT_NAME = re.compile(r"\b(org\.junit(?:\.[a-z]\w*)*)\.([A-Z]\w*|\*)")
+_JDK_ANNOTATIONS = (
     "Override", "Deprecated", "SuppressWarnings", "SafeVarargs", "FunctionalInterface", "Serial",
     "Retention", "Target", "Inherited", "Documented", "Repeatable",
 )  # fmt: skip
@@ -35,7 +36,7 @@ class Library(NamedTuple):
 
 def list_packages(imports: Iterable[str]) -> list[str]:
     """Return the packages of these import lines, without the JDK's and JUnit's."""
-    return sorted({found[1].rstrip(".") for line in imports if (found := _OF_A_LIBRARY.match(line))})
+    return sorted({match[1].rstrip(".") for line in imports if (match := _LIBRARY_IMPORT.match(line))})
 
 
 @cache
@@ -66,30 +67,32 @@ def list_junit_classes(package: str) -> frozenset[str]:
 def _list_classes(jar: Path, package: str) -> frozenset[str]:
     in_package = re.compile(re.escape(package.replace(".", "/")) + r"/(\w+)\.class")
     with suppress(OSError, zipfile.BadZipFile), zipfile.ZipFile(jar) as archive:
-        return frozenset(found[1] for found in map(in_package.fullmatch, archive.namelist()) if found)
+        return frozenset(match[1] for match in map(in_package.fullmatch, archive.namelist()) if match)
     return frozenset()
 
 
 def list_dependencies(task: Task) -> Iterator[Dependency]:
-    given = list_needed_imports(split_imports(find_begun_code(task, "java"))[0], task.tests)
-    for package in list_packages([*split_imports(task.tests)[0], *given]):
+    prompt_imports = list_needed_imports(split_imports(find_begun_code(task, "java"))[0], task.tests)
+    for package in list_packages([*split_imports(task.tests)[0], *prompt_imports]):
         if find_library(package) is None:
             remedy = f"put its jar into {_LOCAL_FOLDER} or CLASSPATH; the answer's classes need no import"
             yield Dependency(package, suggest_installation("javatuples") if package == TUPLES else remedy)
+
     if "org.junit.jupiter" in task.tests and list_junit_jars():
-        for name in _list_lacking_of_junit(task):
+        for name in _list_missing_junit_names(task):
             yield Dependency(name, "the installed JUnit 5 does not have it, so write the tests without it")
 
 
-def _list_lacking_of_junit(task: Task) -> Iterator[str]:
+def _list_missing_junit_names(task: Task) -> Iterator[str]:
     """Yield the classes and annotations of JUnit 4, or of a newer JUnit 5, that the tests use."""
     mask = mask_literals(task.tests, "java")
-    known = {*_ANNOTATIONS_OF_THE_JDK, *re.findall(r"(?<!@)\b\w+", mask), *find_identifiers(task.text)}
-    for package, name in _OF_JUNIT.findall(mask):
+    known = {*_JDK_ANNOTATIONS, *re.findall(r"(?<!@)\b\w+", mask), *find_identifiers(task.text)}
+    for package, name in _JUNIT_NAME.findall(mask):
         classes = list_junit_classes(package)
         known |= classes
         if not classes or name not in {*classes, "*"}:
             yield f"{package}.{name}"
+
     for library in filter(None, map(find_library, list_packages(split_imports(task.tests)[0]))):
         known |= library.classes
     yield from (f"@{name}" for name in sorted(list_annotations(mask) - known))

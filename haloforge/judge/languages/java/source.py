@@ -1,4 +1,4 @@
-"""The classes and imports of a Java text."""
+"""Find and edit the classes and imports in Java source code."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ _MAIN = re.compile(r"\bvoid\s+main\s*\(")
 
 def split_imports(code: str) -> tuple[list[str], str]:
     """Return the import lines, and the rest without its package line: everything is built in the unnamed package."""
-    found = list(_HEADER.finditer(mask_literals(code, "java")))
-    imports = [" ".join(header[1].split()) for header in found if header[2] == "import"]
-    return imports, remove_spans(code, [header.span(1) for header in found])
+    headers = list(_HEADER.finditer(mask_literals(code, "java")))
+    imports = [" ".join(header[1].split()) for header in headers if header[2] == "import"]
+    return imports, remove_spans(code, [header.span(1) for header in headers])
 
 
 def list_classes(code: str) -> list[tuple[str, Declaration]]:

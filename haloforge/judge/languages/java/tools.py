@@ -1,4 +1,4 @@
-"""Where the JDK and JUnit are."""
+"""Locate the JDK and JUnit."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def find_jdk_program(name: str) -> str:
 
 
 def list_settings() -> tuple[str, ...]:
-    """Return the folders in /etc to which a distribution's JDK has links."""
+    """Return the configuration folders in /etc that a distribution's JDK links to."""
     return tuple(sorted(str(path) for name in ("java*", "crypto-policies") for path in Path("/etc").glob(name)))
 
 
@@ -41,9 +41,10 @@ def list_junit_jars() -> list[str]:
     engine = next(map(Path, filter(os.path.exists, JUNIT_ENGINES)), None)
     if engine is None:
         return []
+    # [aou] matches folders for apiguardian, opentest4j and univocity.
     folders = [engine.parent, Path("/usr/share/java"), *Path("/usr/share/java").glob("[aou]*/")]
-    found = (next(filter(os.path.exists, (f"{folder}/{name}.jar" for folder in folders)), "") for name in _JUNIT_JARS)
-    return list(filter(None, found))
+    jars = (next(filter(os.path.exists, (f"{folder}/{name}.jar" for folder in folders)), "") for name in _JUNIT_JARS)
+    return list(filter(None, jars))
 
 
 def read_jdk_version(path: str) -> str:

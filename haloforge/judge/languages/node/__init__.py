@@ -17,8 +17,8 @@ from haloforge.judge.languages.record import (
 )
 
 _PLAIN_TEMPLATE = r"`(?>(?:\\.|[^`\\]){0,500})`"
-_HOLE = rf"\$\{{(?>(?:[^{{}}`]|{_PLAIN_TEMPLATE}|\{{[^{{}}`]{{0,500}}+\}}){{0,500}})\}}"
-"""An expression in a template. It may have templates and braces, but not within each other."""
+_INTERPOLATION = rf"\$\{{(?>(?:[^{{}}`]|{_PLAIN_TEMPLATE}|\{{[^{{}}`]{{0,500}}+\}}){{0,500}})\}}"
+"""A `${...}` in a template literal. It may contain templates or braces, but only one level deep."""
 _BEFORE_A_VALUE = r"[(,=:\[!&|?{;>]"
 _REGULAR_EXPRESSION = (
     rf"/(?:(?<={_BEFORE_A_VALUE}/)|(?<={_BEFORE_A_VALUE} /)|(?<=\breturn /)|(?<=\s\s/))"
@@ -27,7 +27,14 @@ _REGULAR_EXPRESSION = (
 """A regex literal. It matches only where a value can begin: elsewhere a slash divides."""
 _IS_A_FUNCTION = r"(?:async\b\s*)?(?:function\b|[(<]|[\w$]+\s*=>)"
 _SYNTAX = Syntax(
-    (LINE_COMMENT, BLOCK_COMMENT, rf"`(?:\\.|{_HOLE}|[^`\\])*`?", DOUBLE_QUOTED, SINGLE_QUOTED, _REGULAR_EXPRESSION),
+    (
+        LINE_COMMENT,
+        BLOCK_COMMENT,
+        rf"`(?:\\.|{_INTERPOLATION}|[^`\\])*`?",
+        DOUBLE_QUOTED,
+        SINGLE_QUOTED,
+        _REGULAR_EXPRESSION,
+    ),
     function=rf"\bfunction\b[\s*]*([\w$]+)|\b(?:const|let|var)\s+([\w$]+)\s*(?::[^=]{{0,200}})?=\s*{_IS_A_FUNCTION}",
     defines=r"\b(?:function\b[\s*]*|(?:const|let|var|class)\s+|exports(?:\.|\s*=\s*\{[^{}]{0,200}\b))NAME(?![\w$])",
     header=r"import\b(?!\s*[.(])",
@@ -136,7 +143,7 @@ RECORDS = (
         ),
         twice='const n: number = Number(require("fs").readFileSync(0, "utf8"));\nconsole.log(FACTOR * n);\n',
         tests_to_ask_for='`import assert from "node:assert";` and calls of it, without the solution',
-        multipl_e={"tests_kind": "append_main", "cflags": "--noEmitOnError"},  # its grader checks types
+        multipl_e={"tests_kind": "append_main", "cflags": "--noEmitOnError"},  # MultiPL-E's own grader checks types
         mining=replace(_MINING, grammar=replace(_MINING.grammar, parsers=_TYPESCRIPT_PARSERS)),
     ),
 )  # fmt: skip

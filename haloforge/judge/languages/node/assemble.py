@@ -13,5 +13,5 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
         tests = "".join(list_package_imports(began.code, tests)) + tests
     if code.strip() and not task.as_it_stands:
         code = task.add_needed(code)
-        code = "".join(list_package_imports(tests, code)) + code  # in MBXP's own harness they are one file
+        code = "".join(list_package_imports(tests, code)) + code  # MBXP's own harness joins both in one file
     return Parts(code, tests, ("main",) if tests else ())

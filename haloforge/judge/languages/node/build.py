@@ -1,6 +1,8 @@
 """JavaScript runs as it is. TypeScript is translated first, by a compile server (compile.js).
 
-Types are checked if the task has `cflags`, such as `--strict`, or no tests. Also finds the packages that tests import.
+Types are checked if the task has `cflags`, such as `--strict`, or no tests.
+
+Also finds the packages that tests import.
 """
 
 from __future__ import annotations
@@ -26,21 +28,21 @@ from haloforge.judge.verifiers.builds import (
 )
 from haloforge.judge.verifiers.toolchain import find_tool_path, list_tool_folders, suggest_installation
 
-_NO_CONFIG = "--openssl-config=/dev/null"
+_NO_OPENSSL_CONFIG = "--openssl-config=/dev/null"
 """Without namespaces, the host's OpenSSL config is visible but unreadable, which Node treats as an error."""
-_RUN = ("node", _NO_CONFIG, f"--max-old-space-size={MEMORY_MB}", "--stack-size=60000", "--v8-pool-size=1")
-"""Node would take its heap from the machine's memory, recurse only 10,000 calls deep, and start four more threads."""
+_RUN = ("node", _NO_OPENSSL_CONFIG, f"--max-old-space-size={MEMORY_MB}", "--stack-size=60000", "--v8-pool-size=1")
+"""By default Node sizes its heap by the machine's memory, recurses only 10,000 calls deep, and starts four workers."""
 
 
 def build_javascript(unit: Unit) -> Build:
-    checked = harness.ANSWER if unit.entry else unit.main
-    run = unit.main
+    file_to_check = harness.ANSWER if unit.entry else unit.main
+    file_to_run = unit.main
     files = {}
     if not unit.entry and is_module(unit.files.get(unit.main, "")):
-        checked = run = "main.mjs"
-        files = {run: unit.files[unit.main]}
-    commands = () if unit.checks_by_running else (("node", _NO_CONFIG, "--check", checked),)
-    return _add_packages(Build(commands, files, run=(*_RUN, run)), unit)
+        file_to_check = file_to_run = "main.mjs"
+        files = {file_to_run: unit.files[unit.main]}
+    commands = () if unit.checks_by_running else (("node", _NO_OPENSSL_CONFIG, "--check", file_to_check),)
+    return _add_packages(Build(commands, files, run=(*_RUN, file_to_run)), unit)
 
 
 def build_typescript(unit: Unit) -> Build:
@@ -54,7 +56,7 @@ def build_typescript(unit: Unit) -> Build:
         main = "main.mjs"
 
     build = Build(
-        (("node", _NO_CONFIG, "compile.js", find_typescript(), *arguments),),
+        (("node", _NO_OPENSSL_CONFIG, "compile.js", find_typescript(), *arguments),),
         {"compile.js": read_script("compile.js")},
         resident=ServerBuild(_describe_server, arguments, ".ts"),
         run=(*_RUN, main),
@@ -72,13 +74,13 @@ def _add_packages(build: Build, unit: Unit) -> Build:
 
 
 def _describe_server(level: str) -> CompilerServer:
-    argv = (find_tool_path("node"), _NO_CONFIG, "--max-old-space-size=700", "compile.js", find_typescript())
+    argv = (find_tool_path("node"), _NO_OPENSSL_CONFIG, "--max-old-space-size=700", "compile.js", find_typescript())
     return CompilerServer({"compile.js": read_script("compile.js")}, argv, list_tool_folders(("node", "tsc")), 2000)
 
 
 def list_dependencies(task: Task) -> Iterator[Dependency]:
-    given = "".join(list_package_imports(find_begun_code(task, "javascript"), task.tests))
-    for name in list_packages(given + task.tests):
+    prompt_imports = "".join(list_package_imports(find_begun_code(task, "javascript"), task.tests))
+    for name in list_packages(prompt_imports + task.tests):
         if not find_package_folder(name):
             remedy = f"npm install --global --prefix /usr/local {name}, or name its node_modules folder in NODE_PATH"
             yield Dependency(f"the package {name}", suggest_installation(name) if name == "lodash" else remedy)

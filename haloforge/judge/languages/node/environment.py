@@ -1,6 +1,7 @@
-"""A project's own Node, `node_modules` and test runner: vitest, jest, mocha, or that of `node:test`.
+"""Find the environment for a Node project's tests: Node, `node_modules` and the runner.
 
-Of a test script's flags, those are kept that decide how tests run, and not which ones or what is reported.
+The runner is vitest, jest, mocha or `node:test`. Flags of the project's test script are kept if they affect how tests
+run, and dropped if they select tests or shape the report. A "store" is a node_modules folder.
 """
 
 from __future__ import annotations
@@ -32,15 +33,15 @@ JEST = "jest"
 MOCHA = "mocha"
 NODE_TEST = "--test"
 RUNNERS = (VITEST, JEST, MOCHA, NODE_TEST)
-"""The word in a command that says which runner it is."""
-_NODE_VALUES = (
+"""The words that identify a runner in a command."""
+_NODE_VALUE_FLAGS = (
     r"import|require|(?:experimental-)?loader|conditions|env-file[a-z-]*|unhandled-rejections|disable-warning"
 )
 _NODE_SWITCHES = (
     r"experimental-(?!test-coverage).*|no-(?:experimental-.*|warnings|strip-types)|expose.gc|harmony.*|\w+-deprecation"
     r"|enable-source-maps|preserve-symlinks|openssl-legacy-provider|allow.natives.syntax|stack.size"
 )
-_KEPT = {
+_KEPT_FLAGS = {
     VITEST: (
         r"c|r|config|environment|project|workspace|dir|root|mode|pool|(?:test|hook)-?timeout",
         r"globals|dom|dangerously.*",
@@ -51,45 +52,47 @@ _KEPT = {
         r"force-?exit|(?:clear|reset|restore)-?mo\w+",
     ),
     MOCHA: (
-        rf"[rutn]|config|ui|timeout|file|node-option|globals?|{_NODE_VALUES}",
+        rf"[rutn]|config|ui|timeout|file|node-option|globals?|{_NODE_VALUE_FLAGS}",
         rf"exit|check-leaks|{_NODE_SWITCHES}",
     ),
-    NODE_TEST: (rf"test-(?:timeout|global-setup)|{_NODE_VALUES}", rf"test-force-exit|{_NODE_SWITCHES}"),
+    NODE_TEST: (rf"test-(?:timeout|global-setup)|{_NODE_VALUE_FLAGS}", rf"test-force-exit|{_NODE_SWITCHES}"),
 }
-"""For each runner, the names of the flags that take a value, and of those that take none."""
+"""For each runner, two patterns of the flags to keep: those that take a value, and those that take none."""
 _LONG_NAMES = {"-r": "--require", "-C": "--conditions"}
 log = logging.getLogger("haloforge")
 
 HAS_SPEC = "HALOFORGE_MOCHA_SPEC"
-"""The variable that is set if mocha's config may name test files, which mocha adds to those of its command."""
-_ENTRIES = {
+"""This variable is set if mocha's config may name test files, which mocha runs besides those on its command line."""
+_ENTRY_SCRIPTS = {
     VITEST: ("vitest/vitest.mjs",),
     JEST: ("jest/bin/jest.js",),
     MOCHA: ("mocha/bin/mocha.js", "mocha/bin/mocha"),
 }
 _DEPENDENCIES = ("dependencies", "devDependencies", "peerDependencies")
-_BUILDS = ("dist", "build", "lib", "out", "es", "esm", "cjs")
-_RECORDS = (".package-lock.json", ".pnpm/lock.yaml", ".yarn-integrity", ".yarn-state.yml")
-_CACHES = (".cache", ".vite", ".vite-temp", ".vitest", ".tmp")
+_BUILD_FOLDERS = ("dist", "build", "lib", "out", "es", "esm", "cjs")
+_INSTALL_RECORDS = (".package-lock.json", ".pnpm/lock.yaml", ".yarn-integrity", ".yarn-state.yml")
+_CACHE_FOLDERS = (".cache", ".vite", ".vite-temp", ".vitest", ".tmp")
 """Cache folders in node_modules, which may hold the project's transpiled source."""
 
 
 def find_environment(request: Request, folder: str) -> Environment:
     """Return the environment for the Node tests in `folder`. Raises BadInput or MissingTool."""
-    here = request.root / folder
-    package = _read_package(here / "package.json")
-    runner, words, at = _find_runner(request.options.test_command, package.get("scripts") or {})
-    stores = _list_stores(request, here)
+    part_root = request.root / folder
+    package = _read_package(part_root / "package.json")
+    runner, words, runner_index = _find_runner(request.options.test_command, package.get("scripts") or {})
+    stores = _list_stores(request, part_root)
     needs_packages = package.get("dependencies") or runner != NODE_TEST
     if needs_packages and not stores:
-        raise BadInput(f"{here} has no node_modules; run `npm install` there, or your package manager's own command")
+        raise BadInput(
+            f"{part_root} has no node_modules; run `npm install` there, or your package manager's own command"
+        )
 
     node = find_tool_path("node")
-    node_flags, runner_flags = split_flags(runner, words, at)
+    node_flags, runner_flags = split_flags(runner, words, runner_index)
     entry = NODE_TEST if runner == NODE_TEST else _find_entry(runner, stores)
     command = [node, *node_flags, entry, *runner_flags]
 
-    # The sandbox sees the installed packages, but no copy of the part's own.
+    # The sandbox sees the installed packages, but no installed copy of the code under test.
     manifests = [name for name in list_members(request.root) if name.endswith(".json")]
     members = {dirname(name): _read_package(request.root / name) for name in manifests}
     inner_packages = [members[dirname(name)] for name in manifests if is_inside(name, folder)]
@@ -111,9 +114,9 @@ def find_environment(request: Request, folder: str) -> Environment:
     )
 
 
-def _list_stores(request: Request, here: Path) -> list[Path]:
-    """Return the project's node_modules folders: first those in which Node looks from `here`, then the others."""
-    folders = [above for above in (here, *here.parents) if above.is_relative_to(request.root)]
+def _list_stores(request: Request, part_root: Path) -> list[Path]:
+    """Return the project's node_modules folders: first those that Node searches from `part_root`, then the others."""
+    folders = [above for above in (part_root, *part_root.parents) if above.is_relative_to(request.root)]
     folders += [request.root / dirname(name) for name in request.files.copied if name.endswith("/package.json")]
     stores = dict.fromkeys(folder / "node_modules" for folder in folders)
     return [store for store in stores if store.is_dir()]
@@ -122,7 +125,7 @@ def _list_stores(request: Request, here: Path) -> list[Path]:
 def _find_entry(runner: str, stores: list[Path]) -> str:
     """Return the script that starts the runner. Raises BadInput."""
     for store in stores:
-        for entry in _ENTRIES[runner]:
+        for entry in _ENTRY_SCRIPTS[runner]:
             if (store / entry).exists():
                 return str((store / entry).resolve())
     raise BadInput(f"{runner} is not in {stores[0]}; run `npm install` with the dependencies for development")
@@ -130,7 +133,7 @@ def _find_entry(runner: str, stores: list[Path]) -> str:
 
 def _list_hidden_paths(stores: list[Path], package: dict[str, Any], inner_packages: list[dict[str, Any]]) -> list[str]:
     """Return what may hold the part's source in the stores: caches, and installed copies of its packages."""
-    entries = (*_CACHES, str(package.get("name") or ".cache"))
+    entries = (*_CACHE_FOLDERS, str(package.get("name") or ".cache"))
     paths = [store / entry for store in stores for entry in entries]
     own_names = {str(manifest.get("name", "")) for manifest in (package, *inner_packages)}
     paths += list_copies(stores, own_names)
@@ -175,7 +178,7 @@ def name_runner(command: list[str]) -> str:
     if NODE_TEST in command:
         return NODE_TEST
 
-    for runner, entries in _ENTRIES.items():
+    for runner, entries in _ENTRY_SCRIPTS.items():
         scripts = tuple(entry.partition("/")[2] for entry in entries)
         if any(word.endswith(scripts) for word in command):
             return runner
@@ -186,7 +189,7 @@ def list_packages(environment: Environment) -> Iterator[tuple[str, str]]:
     """Yield the versions of each node_modules' top-level packages, and digests of the package manager's records."""
     stores = [path for path in environment.shown if path.endswith("/node_modules")]
     for store in stores:
-        for name in _RECORDS:
+        for name in _INSTALL_RECORDS:
             record = f"{store}/{name}"
             if os.path.exists(record):
                 yield record, digest_file(record)
@@ -200,6 +203,7 @@ def list_packages(environment: Environment) -> Iterator[tuple[str, str]]:
 
 @lru_cache(maxsize=8192)
 def _read_version(folder: str, changed_ns: int) -> str:
+    """Return a package's version. `changed_ns` only serves as part of the cache key."""
     return str(_read_package(Path(folder, "package.json")).get("version"))
 
 
@@ -222,15 +226,15 @@ def has_runner(manifest: Path) -> bool:
 
 
 def _list_siblings_builds(request: Request, folder: str, packages: dict[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yield the built files of the workspace members that `folder` depends on. Its own would hold the answers."""
+    """Yield the built files of the workspace members that `folder` depends on. Its own build would leak the answers."""
     copied = set(request.files.copied)
     for sibling in _list_needed_siblings(folder, packages):
-        for build in _BUILDS:
+        for build in _BUILD_FOLDERS:
             for file in (request.root / sibling / build).rglob("*"):
                 name = file.relative_to(request.root).as_posix()
                 if name in copied or file.name.startswith("."):
                     continue
-                if file.is_file() and file.resolve() == file:  # no link leads there
+                if file.is_file() and file.resolve() == file:  # the path has no symlink in it
                     yield name, str(file)
 
 
@@ -241,7 +245,7 @@ def _list_needed_siblings(folder: str, packages: dict[str, Any]) -> list[str]:
         return []
 
     needed = [folder]
-    for member in needed:  # grows
+    for member in needed:  # the list grows during the loop
         for field in _DEPENDENCIES:
             for name in packages[member].get(field) or ():
                 sibling = folders_by_name.get(name)
@@ -251,7 +255,10 @@ def _list_needed_siblings(folder: str, packages: dict[str, Any]) -> list[str]:
 
 
 def _find_runner(command: str | None, scripts: dict[str, str]) -> tuple[str, list[str], int]:
-    """Return the runner named by the command or else by a script (`test` first), its command and its index there."""
+    """Return the runner, the words of the command that starts it, and its index among them. Raises BadInput.
+
+    Without `command`, the package's scripts are searched, `test` first.
+    """
     for line in re.split(r"&&|\|\||;", ";".join(_list_test_scripts(command, scripts))):
         try:
             words = shlex.split(line)
@@ -269,8 +276,8 @@ def _find_runner(command: str | None, scripts: dict[str, str]) -> tuple[str, lis
 def _list_test_scripts(command: str | None, scripts: dict[str, str]) -> list[str]:
     """Return the command, or the script that it runs. Without a command, return all scripts that may run tests."""
     if command:
-        asked = re.fullmatch(r"(?:npm|pnpm|yarn)(?: run)? (\S+)", command)
-        return [scripts.get(asked[1], "")] if asked else [command]
+        script_call = re.fullmatch(r"(?:npm|pnpm|yarn)(?: run)? (\S+)", command)
+        return [scripts.get(script_call[1], "")] if script_call else [command]
 
     names = [name for name in scripts if re.search("test|unit", name)]
     names.sort(key=lambda name: name != "test")
@@ -278,46 +285,47 @@ def _list_test_scripts(command: str | None, scripts: dict[str, str]) -> list[str
 
 
 def _list_links(store: Path, root: Path) -> Iterator[tuple[str, str]]:
-    """The sandbox's node_modules is a folder of links, so runners can write their caches into it.
+    """Yield the path and target of a link for each package in a store.
 
-    A package of the project's own workspace leads to the sandbox's copy of it.
+    The sandbox's node_modules is a real folder of links, so runners can write their caches into it. A package of the
+    project's own workspace links to the sandbox's copy of that package.
     """
     for entry in [*store.glob("[!@]*"), *store.glob("@*/*")]:
         name = normpath(f"{PROJECT}/{entry.relative_to(root)}")
         target = entry.resolve()
         if target.is_relative_to(root) and "node_modules" not in target.relative_to(root).parts:
             yield name, os.path.relpath(target, entry.parent)
-        elif entry.name not in _CACHES:
+        elif entry.name not in _CACHE_FOLDERS:
             yield name, str(target)
 
 
 def split_flags(runner: str, words: list[str], at: int) -> tuple[list[str], list[str]]:
-    """Return the kept flags of Node and of the runner, which is `words[at]`. A wrapper's flags, as c8's, are lost."""
-    spelled = [_LONG_NAMES.get(word, word) for word in words]
+    """Return the flags to keep for Node and for the runner, `words[at]`. Those of a wrapper such as c8 are dropped."""
+    long_words = [_LONG_NAMES.get(word, word) for word in words]
 
     # Node's flags begin at the last `node` or `tsx` before the runner, unless that is a value: `--import tsx`.
     start = at
-    for index, (before, word) in enumerate(pairwise(["", *spelled[:at]])):
-        is_value = re.match(f"--(?:{_NODE_VALUES})$", before) or "=" in word
+    for index, (before, word) in enumerate(pairwise(["", *long_words[:at]])):
+        is_value = re.match(f"--(?:{_NODE_VALUE_FLAGS})$", before) or "=" in word
         if basename(word).endswith(("node", "tsx")) and not is_value:
             start = index
 
     loader = ["--import=tsx"] if basename(words[start]) == "tsx" else []
     if runner == NODE_TEST:
-        return [*loader, *_keep_flags(NODE_TEST, spelled[start:])], []
-    return [*loader, *_keep_flags(NODE_TEST, spelled[start:at])], list(_keep_flags(runner, words[at:]))
+        return [*loader, *_keep_flags(NODE_TEST, long_words[start:])], []
+    return [*loader, *_keep_flags(NODE_TEST, long_words[start:at])], list(_keep_flags(runner, words[at:]))
 
 
 def _keep_flags(runner: str, words: list[str]) -> Iterator[str]:
     """Yield the runner's kept flags. A long flag and its value become one word."""
-    valued, switches = _KEPT[runner]
+    value_flags, switches = _KEPT_FLAGS[runner]
     for word, following in pairwise([*words, ""]):
         is_long = word.startswith("--")
         flag = word.partition("=")[0]
-        if not re.fullmatch(f"--?(?:{valued}|{switches})", flag, re.I if is_long else re.NOFLAG):
+        if not re.fullmatch(f"--?(?:{value_flags}|{switches})", flag, re.I if is_long else re.NOFLAG):
             continue
 
-        value_follows = "=" not in word and re.fullmatch(f"--?(?:{valued})", word, re.I)
+        value_follows = "=" not in word and re.fullmatch(f"--?(?:{value_flags})", word, re.I)
         if not value_follows:
             yield word
         elif is_long:

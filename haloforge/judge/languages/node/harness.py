@@ -1,6 +1,6 @@
-"""Answer and tests as two files, and a harness that runs them and says whether the tests came to their end.
+"""The Node test harness. Answer and tests are separate files; the harness runs both and reports if the tests finished.
 
-harness.js says what counts as a pass, and what an answer cannot do about it.
+harness.js defines what counts as a pass, and how it guards against forgery.
 """
 
 from __future__ import annotations
@@ -17,75 +17,81 @@ from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret
 
 ANSWER = "answer.js"
 FOLDERS_FILE = "folders.txt"
-"""Lists the folders with the tests' packages for the build."""
+"""The file that tells the build which folders hold the tests' packages."""
 _NAME = re.compile(r"(?<![\w$])(?<!(?<!\.\.)\.)[A-Za-z_$][\w$]*")
+"""An identifier that is not a property access. One after the spread operator `...` does count."""
 _KEYWORDS = """
     arguments async await break case catch class const continue debugger default delete do else enum eval export extends
     false finally for function if implements import in instanceof interface let new null of package private protected
     public return static super switch this throw true try typeof var void while with yield
 """
-_OF_THE_TESTS = """
+_RESERVED_GLOBALS = """
     Array ArrayBuffer BigInt Boolean Buffer DataView Date Error Float32Array Float64Array Function Infinity Int32Array
     Intl JSON Map Math NaN Number Object Promise Proxy RangeError Reflect RegExp Set String Symbol SyntaxError TypeError
     Uint8Array WeakMap WeakSet isFinite isNaN parseFloat parseInt undefined structuredClone queueMicrotask global
     globalThis console process require module exports setTimeout clearTimeout setImmediate assert test it describe
     before after beforeEach afterEach
 """
-"""Names that never are the answer's, unless the task asks for one of them."""
-_ASSERTS = re.compile(r"\bassert\s*(?:\.\s*(?!fail\b)[\w.]+\s*)?\(")
+"""Globals that the tests never take from the answer, unless the task asks for a function of that name."""
+_ASSERT_CALL = re.compile(r"\bassert\s*(?:\.\s*(?!fail\b)[\w.]+\s*)?\(")
 _DEFINES_TEST = re.compile(r"(?<![\w$.])(?:test|it)\s*\(\s*['\"`]")
 _OWN_ASSERT = re.compile(r"\bfunction\s+assert\b|\b(?:const|let|var)\s+assert\b(?![^\n]*\brequire\b)")
 _BUILTIN = r"(?<![\w$.])(?:global(?:This)?\.)?((?:[A-Z]\w+|global|globalThis|process)(?:\.prototype)?)"
-_REPLACED = re.compile(
+_MOCKED_BUILTIN = re.compile(
     rf"\.(?:spyOn|method|stub|spy|replaceProperty)\(\s*{_BUILTIN}\s*,\s*(?:['\"`](\w+))?"
     rf"|{_BUILTIN}(?:\.(\w+)|\[\w+\])\s*=(?!=)"
 )
+"""A built-in that is mocked by `spyOn(Math, "random")` or the like, or assigned to, as in `Math.random = ...`."""
 _JEST_SCRIPTS = ("jest.js", "expect.js", "vendor/jest.min.js")
 
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
-    tests, answer = (mask_literals(text, "javascript") for text in (program.tests, program.code))
-    shared = {*_NAME.findall(tests)} & {*_NAME.findall(answer)}
+    """Return the files of the answer, the tests and the harness, whose settings describe what the tests use."""
+    tests_mask, answer_mask = (mask_literals(text, "javascript") for text in (program.tests, program.code))
+    shared_names = {*_NAME.findall(tests_mask)} & {*_NAME.findall(answer_mask)}
     packages = list_packages(program.tests)
     is_jest = jest.uses_jest(program.tests)
     is_vitest = is_jest and jest.uses_vitest(program.tests)
-    shared -= jest.list_globals(program.tests) if is_jest else set()
-    asked = {name for name in program.names if len(program.names) == 1 and name[:1].islower()}
+    shared_names -= jest.list_globals(program.tests) if is_jest else set()
+
+    entry_points = {name for name in program.names if len(program.names) == 1 and name[:1].islower()}
     has_runner = "node:test" in program.tests or (not is_jest and bool(_DEFINES_TEST.search(program.tests)))
-    calls_assert = _ASSERTS.search(tests) and not _OWN_ASSERT.search(tests) and "chai" not in packages
+    calls_assert = _ASSERT_CALL.search(tests_mask) and not _OWN_ASSERT.search(tests_mask) and "chai" not in packages
     settings = {
         "key": str(secret.key),
-        "names": sorted(shared - {*_KEYWORDS.split()} - ({*_OF_THE_TESTS.split()} - asked)),
+        "names": sorted(shared_names - {*_KEYWORDS.split()} - ({*_RESERVED_GLOBALS.split()} - entry_points)),
         "mustAssert": bool(calls_assert) or jest.uses_our_expect(program.tests),
         "usesAssert": bool(re.search(r"(?<!console\.)\bassert\b", program.tests)),
         "usesRunner": has_runner,
         "jest": is_jest and {"modules": JEST_MODULES, "aliases": jest.ALIASES, "isVitest": is_vitest},
-        "replaced": _list_replaced(program.tests),
+        "replaced": _list_mocked_builtins(program.tests),
         "packages": list_packages(program.tests, whole_paths=True),
-        "awaits": bool(re.search(r"\b(?:await|then|rejects|doesNotReject)\b", tests)),
+        "awaits": bool(re.search(r"\b(?:await|then|rejects|doesNotReject)\b", tests_mask)),
     }
+
     if program.language == "typescript":
         files = {"answer.ts": program.code, "tests.ts": program.tests}
     else:
         # Jest forgives undeclared variables, so its modules are strict only where tests may expect that to throw.
-        are_tests_strict = is_vitest or (is_jest and "toThrow" in tests)
+        are_tests_strict = is_vitest or (is_jest and "toThrow" in tests_mask)
         files = {ANSWER: _convert(program.code, is_vitest), "tests.js": _convert(program.tests, are_tests_strict)}
     if is_jest:
         files |= {name.removeprefix("vendor/"): read_script(name) for name in _JEST_SCRIPTS}
     if folders := dict.fromkeys(filter(None, map(find_package_folder, packages))):
         files[FOLDERS_FILE] = "\n".join(folders)
+
     harness = f"{secret.name}.js"
     files[harness] = read_script("harness.js").replace("SETTINGS", json.dumps(settings), 1)
     return HarnessProgram(files, harness, 1)
 
 
-def _list_replaced(tests: str) -> list[tuple[str, str]]:
+def _list_mocked_builtins(tests: str) -> list[tuple[str, str]]:
     """Return the owner and name of each built-in that the tests mock. The name is "" if they compute it."""
-    return [(found[0] or found[2], found[1] or found[3]) for found in _REPLACED.findall(tests)]
+    return [(groups[0] or groups[2], groups[1] or groups[3]) for groups in _MOCKED_BUILTIN.findall(tests)]
 
 
 def _convert(code: str, keeps_strict: bool) -> str:
     """Convert code to CommonJS. A module with a polyfill is never strict, because a locked built-in would throw."""
     converted = convert_to_commonjs(code)
-    is_strict = keeps_strict and converted != code and not code.startswith("#!") and not _list_replaced(code)
+    is_strict = keeps_strict and converted != code and not code.startswith("#!") and not _list_mocked_builtins(code)
     return f'"use strict";{converted}' if is_strict else converted

@@ -1,4 +1,4 @@
-"""Recognises tests for Jest, Vitest and Mocha, and names what they use that jest.js and expect.js lack."""
+"""Recognise tests for Jest, Vitest and Mocha, and list the features they use that our jest.js and expect.js lack."""
 
 from __future__ import annotations
 
@@ -27,38 +27,42 @@ GLOBALS = {
     "before", "after", "beforeAll", "afterAll", "beforeEach", "afterEach",
 }  # fmt: skip
 AMBIGUOUS_GLOBALS = ("context", "suite", "specify", "fit")
-"""A task may as well ask for a function of such a name."""
+"""Runner globals that could also be the name of the function that a task asks for."""
 
-_FREE = r"(?<![\w$.])"
-_EXPECT = re.compile(rf"{_FREE}expect\s*\(")
+_NOT_A_MEMBER = r"(?<![\w$.])"
+_EXPECT = re.compile(rf"{_NOT_A_MEMBER}expect\s*\(")
 _OWN_EXPECT = re.compile(r"\b(?:function|const|let|var|import)\b[\w\s,{]{0,200}\bexpect\b(?!\s*\.)")
-_OF_JEST = re.compile(rf"{_FREE}(?:(?:before|after)All\s*\(|(?:test|it|describe)\.(?:each|failing)\b|(?:jest|vi)\.\w)")
-_OF_MOCHA = re.compile(rf"{_FREE}(?:x(?:it|describe)\(|it\(\s*,\s*(?:async\s*)?(?:function\s*\(\)|[\w ]*\(?done\b))")
-_AMBIGUOUS = re.compile(
-    rf"{_FREE}({'|'.join(AMBIGUOUS_GLOBALS)})(?:\.(?:only|skip))?\(\s*,\s*(?:async\s*)?(?:function\s*)?\((?:done)?\)"
+_JEST_USAGE = re.compile(
+    rf"{_NOT_A_MEMBER}(?:(?:before|after)All\s*\(|(?:test|it|describe)\.(?:each|failing)\b|(?:jest|vi)\.\w)"
 )
-"""Matches, where literals are masked, a call with a title and a body."""
-_IMPORTED = re.compile(rf"\{{([\w\s,:]*)\}}\s*(?:from\s*|=\s*require\()['\"](?:{'|'.join(JEST_MODULES)})['\"]")
+_MOCHA_USAGE = re.compile(
+    rf"{_NOT_A_MEMBER}(?:x(?:it|describe)\(|it\(\s*,\s*(?:async\s*)?(?:function\s*\(\)|[\w ]*\(?done\b))"
+)
+_AMBIGUOUS_CALL = re.compile(
+    rf"{_NOT_A_MEMBER}({'|'.join(AMBIGUOUS_GLOBALS)})(?:\.(?:only|skip))?\(\s*,\s*(?:async\s*)?(?:function\s*)?\((?:done)?\)"
+)
+"""A call of one of AMBIGUOUS_GLOBALS with a title and a body, in masked code, where the title is blank."""
+_RUNNER_IMPORT = re.compile(rf"\{{([\w\s,:]*)\}}\s*(?:from\s*|=\s*require\()['\"](?:{'|'.join(JEST_MODULES)})['\"]")
 _MATCHER = re.compile(r"(?:\s*\.\s*(?:not|resolves|rejects)\b)*\s*\.\s*(\w+)")
-_MEMBER = re.compile(rf"{_FREE}(expect|jest|vi|test|it|describe)((?:\s*\.[a-z]\w*)+)")
-_OTHER_LACKING = re.compile(
+_MEMBER = re.compile(rf"{_NOT_A_MEMBER}(expect|jest|vi|test|it|describe)((?:\s*\.[a-z]\w*)+)")
+_OTHER_UNSUPPORTED = re.compile(
     rf"\b(?:mockThrow(?:Once)?|mock\.settledResults|this\.(?:retries(?=\()|currentTest)|onTest(?:Finished|Failed))\b"
-    rf"|{_FREE}(?:expectTypeOf|__dirname|__filename|jasmine(?=\.))"
+    rf"|{_NOT_A_MEMBER}(?:expectTypeOf|__dirname|__filename|jasmine(?=\.))"
 )
 _SPY_ON_JEST = re.compile(r"spyOn\(\s*Array\.prototype,\s*['\"](push|shift)\b")
-"""Jest's mocks call these methods themselves, and here they share them with the answer."""
+"""A spy on an array method that Jest's mocks call themselves. In our harness they share it with the answer."""
 
 
 def uses_jest(tests: str) -> bool:
     """Whether the tests are written for Jest, Vitest or Mocha, and not for Node's own runner."""
     mask = mask_literals(tests, "javascript")
     is_imported = re.search(rf"['\"](?:{'|'.join(JEST_MODULES)}|chai)['\"]", tests)
-    is_mocha = "node:test" not in tests and (_OF_MOCHA.search(mask) or _AMBIGUOUS.search(mask))
-    return bool(is_imported or is_mocha or _OF_JEST.search(mask) or uses_our_expect(tests))
+    is_mocha = "node:test" not in tests and (_MOCHA_USAGE.search(mask) or _AMBIGUOUS_CALL.search(mask))
+    return bool(is_imported or is_mocha or _JEST_USAGE.search(mask) or uses_our_expect(tests))
 
 
 def uses_vitest(tests: str) -> bool:
-    return bool(re.search(rf"['\"]vitest['\"]|{_FREE}vi\.(?:fn|spyOn)\b", tests))
+    return bool(re.search(rf"['\"]vitest['\"]|{_NOT_A_MEMBER}vi\.(?:fn|spyOn)\b", tests))
 
 
 def uses_our_expect(tests: str) -> bool:
@@ -71,40 +75,43 @@ def uses_our_expect(tests: str) -> bool:
 def list_globals(tests: str) -> set[str]:
     """Return the names that mean the runner's functions in these tests, whatever the answer defines."""
     return (GLOBALS - {"test", "it", "describe", "before", "after"}) | {
-        *_AMBIGUOUS.findall(mask_literals(tests, "javascript"))
+        *_AMBIGUOUS_CALL.findall(mask_literals(tests, "javascript"))
     }
 
 
 def list_lacking(tests: str) -> Iterator[str]:
-    """Yield what the tests use of their runner and cannot have here."""
-    mask = mask_literals(_IMPORTED.sub("", tests), "javascript")
+    """Yield the features of their runner that the tests use and our harness does not provide."""
+    mask = mask_literals(_RUNNER_IMPORT.sub("", tests), "javascript")
     is_ours = uses_our_expect(tests)
-    real = json.loads(read_script("vendor/names.json"))
-    custom = set(re.findall(rf"{_FREE}\w+", mask)) if "expect.extend" in mask else set()
+    supported = json.loads(read_script("vendor/names.json"))
+    custom = set(re.findall(rf"{_NOT_A_MEMBER}\w+", mask)) if "expect.extend" in mask else set()
 
+    # Matchers, as in `expect(x).toBe`.
     if is_ours:
-        matchers = {*real["matchers"], *ALIASES, *custom}
+        matchers = {*supported["matchers"], *ALIASES, *custom}
         for call in _EXPECT.finditer(mask):
             closing = find_closing_bracket(mask, call.end() - 1, len(mask))
             matcher = _MATCHER.match(mask, closing + 1)
             if matcher and matcher[1] not in matchers:
                 yield f"expect(…).{matcher[1]}"
 
+    # Members, as in `jest.fn` and `test.each`.
     members = {"jest": MOCKING, "vi": MOCKING}
     if is_ours or not _OWN_EXPECT.search(mask):
-        members["expect"] = {*real["expect"], *custom}
+        members["expect"] = {*supported["expect"], *custom}
     for name in ("test", "it", "describe"):
-        if not re.search(rf"{_FREE}{name}\s*(?:[=,:)}}\]]|of\b)", mask):  # Otherwise it is a variable.
+        if not re.search(rf"{_NOT_A_MEMBER}{name}\s*(?:[=,:)}}\]]|of\b)", mask):  # Otherwise it is a variable.
             members[name] = MODIFIERS
     for owner, path in _MEMBER.findall(mask):
         if owner in members and not members[owner].issuperset(path.replace(".", " ").split()):
             yield owner + "".join(path.split())
 
-    for item in ",".join(_IMPORTED.findall(tests)).split(","):
+    # Names imported from the runner's module.
+    for item in ",".join(_RUNNER_IMPORT.findall(tests)).split(","):
         words = item.replace(":", " ").split()
         is_unknown = words and words[0][0].islower() and words[0] not in {*GLOBALS, *AMBIGUOUS_GLOBALS, "type"}
-        if is_unknown and re.search(rf"{_FREE}{words[-1]}\b", mask):
+        if is_unknown and re.search(rf"{_NOT_A_MEMBER}{words[-1]}\b", mask):
             yield words[0]
 
-    yield from _OTHER_LACKING.findall(mask)
+    yield from _OTHER_UNSUPPORTED.findall(mask)
     yield from (f"spy on Array.prototype.{name}" for name in _SPY_ON_JEST.findall(tests))

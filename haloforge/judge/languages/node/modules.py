@@ -1,4 +1,4 @@
-"""Node's two kinds of modules. Programs run as the kind that they are; answers and tests are both made CommonJS."""
+"""ES modules and CommonJS. A whole program runs as it is written; an answer and its tests are converted to CommonJS."""
 
 from __future__ import annotations
 
@@ -6,26 +6,26 @@ import re
 
 from haloforge.judge.answers.lexing import mask_literals
 
-_STATEMENT = re.compile(r"(?:^|(?<=;))[ \t]{0,20}(import(?![\w$]|\s*[.(])|export\b)", re.M)
+_MODULE_STATEMENT = re.compile(r"(?:^|(?<=;))[ \t]{0,20}(import(?![\w$]|\s*[.(])|export\b)", re.M)
 _IMPORT = re.compile(r"import\s*(?:([\w$\s,*{}]{1,2000}?)\s*from\s*)?(['\"][^'\"\n]*['\"])")
 _EXPORT_LIST = re.compile(r"export\s*\{([\w$\s,]{0,2000})\}")
 _EXPORTED = re.compile(r"export\s+(default\s+)?(?=(?:(?:async\s+)?function\b[\s*]*|class\s+|const\s+)([\w$]+))?")
-_SOURCE = re.compile(r"(?<![\w$.])(?:(?:require|import)\s*\(|from|import)\s*['\"]([^'\"\n]+)['\"]")
+_IMPORT_SOURCE = re.compile(r"(?<![\w$.])(?:(?:require|import)\s*\(|from|import)\s*['\"]([^'\"\n]+)['\"]")
 _NAMED_IMPORT = re.compile(r"^(?:const|let|var|import(?: \* as)?) ([\w$]+) ?(?:= ?require\(|from ).*", re.M)
-_OF_NODE = """
+_BUILTIN_MODULES = """
     assert async_hooks buffer child_process cluster console constants crypto dgram diagnostics_channel dns domain events
     fs http http2 https inspector module net os path perf_hooks process punycode querystring readline repl stream
     string_decoder sys timers tls trace_events tty url util v8 vm wasi worker_threads zlib
 """
 JEST_MODULES = ("@jest/globals", "expect", "vitest", "mocha")
-"""What tests import from these is in jest.js."""
+"""Modules that need no installation, because jest.js provides what tests import from them."""
 _TOKEN = re.compile(r"[{}]|\bawait\b|\basync\b|\n")
 
 
 def is_module(code: str, only_if_awaiting: bool = False) -> bool:
     """Whether a program is an ES module: it imports, exports, or awaits outside of functions."""
     mask = mask_literals(code, "javascript")
-    if not only_if_awaiting and _STATEMENT.search(mask):
+    if not only_if_awaiting and _MODULE_STATEMENT.search(mask):
         return True
     if re.search(r"\brequire\s*\(", mask):  # only CommonJS has it
         return False
@@ -53,20 +53,20 @@ def convert_to_commonjs(code: str) -> str:
     """Replace import and export statements with `require` and `exports`."""
     pieces = []
     exports = []  # (exported name, local name)
-    at = 0
-    for statement in _STATEMENT.finditer(mask_literals(code, "javascript")):
+    position = 0
+    for statement in _MODULE_STATEMENT.finditer(mask_literals(code, "javascript")):
         start = statement.start(1)
-        if start < at:
+        if start < position:
             continue
 
         replacement = ""
-        if found := _IMPORT.match(code, start):
-            replacement = _write_require(names=found[1] or "", source=found[2])
-        elif found := _EXPORT_LIST.match(code, start):
-            entries = [entry.split() for entry in found[1].split(",")]  # `name`, or `name as other`
+        if match := _IMPORT.match(code, start):
+            replacement = _write_require(names=match[1] or "", source=match[2])
+        elif match := _EXPORT_LIST.match(code, start):
+            entries = [entry.split() for entry in match[1].split(",")]  # `name`, or `name as other`
             exports += [(words[-1], words[0]) for words in entries if words]
-        elif found := _EXPORTED.match(code, start):
-            is_default, name = found.groups()
+        elif match := _EXPORTED.match(code, start):
+            is_default, name = match.groups()
             if name:
                 exports.append(("default" if is_default else name, name))
             elif is_default:
@@ -74,11 +74,11 @@ def convert_to_commonjs(code: str) -> str:
         else:
             continue
 
-        # The statement's line ends stay, so that errors name the right lines.
-        pieces += [code[at:start], replacement, "\n" * found[0].count("\n")]
-        at = found.end()
+        # Keep the statement's newlines, so that errors report the right line numbers.
+        pieces += [code[position:start], replacement, "\n" * match[0].count("\n")]
+        position = match.end()
 
-    pieces.append(code[at:])
+    pieces.append(code[position:])
     pieces += [f"\n;exports.{exported} = {local};" for exported, local in exports]
     return "".join(pieces)
 
@@ -101,16 +101,16 @@ def _write_require(names: str, source: str) -> str:
 def list_packages(code: str, whole_paths: bool = False) -> list[str]:
     """Return imported packages, except Node's own and Jest. `lodash/fp` counts as `lodash` unless `whole_paths`."""
     mask = mask_literals(code, "javascript")
-    provided = {*_OF_NODE.split(), *JEST_MODULES}
+    provided = {*_BUILTIN_MODULES.split(), *JEST_MODULES}
 
     packages = set()
-    for found in _SOURCE.finditer(code):
-        path = found[1]
-        is_in_literal = mask[found.start()] != code[found.start()]
+    for match in _IMPORT_SOURCE.finditer(code):
+        path = match[1]
+        is_in_literal = mask[match.start()] != code[match.start()]
         if is_in_literal or path.startswith((".", "/", "node:")):
             continue
-        steps = 2 if path.startswith("@") else 1  # @scope/name
-        name = "/".join(path.split("/")[:steps])
+        name_parts = 2 if path.startswith("@") else 1  # @scope/name
+        name = "/".join(path.split("/")[:name_parts])
         if name not in provided:
             packages.add(path if whole_paths else name)
     return sorted(packages)
@@ -120,11 +120,11 @@ def list_package_imports(code: str, user: str) -> list[str]:
     """Return the lines of `code` that import a package under a name which `user` uses and does not declare."""
     mask = mask_literals(user, "javascript")
     lines = []
-    for found in _NAMED_IMPORT.finditer(code):
-        line = found[0]
+    for match in _NAMED_IMPORT.finditer(code):
+        line = match[0]
         if not list_packages(line):
             continue
-        name = re.escape(found[1])
+        name = re.escape(match[1])
         is_used = re.search(rf"(?<![\w$.]){name}[.(]", mask)
         is_declared = re.search(rf"\b(?:const|let|var|function|import|as)\s+{name}(?![\w$])", mask)
         if is_used and not is_declared:

@@ -18,7 +18,7 @@ _IMPORT = re.compile(r"""\b(?:from|import|require)\s*(?:\(\s*)?["'`]([^"'`\s]+)[
 
 
 def list_imports(path: str, text: str) -> Iterator[str]:
-    """Yield the packages that a file imports, and as "./path" the files, from the top of the project."""
+    """Yield the packages that a file imports, and the files as "./path" relative to the project's root."""
     for name in _IMPORT.findall(text):
         if name.startswith((".", "/")):
             yield f"./{normpath(join(dirname(path), name))}"
@@ -27,45 +27,48 @@ def list_imports(path: str, text: str) -> Iterator[str]:
 
 
 def list_test_packages(project: Project, part: Part) -> set[str]:
-    """Return the dependencies for development that tests import and no source does, and aliases of the project."""
-    tested = set[str]()
-    needed = set[str]()
-    for_development = set[str]()
+    """Return the packages that only tests may import.
+
+    These are the devDependencies that tests import, and aliases of the project itself, unless the source needs them.
+    """
+    test_imports = set[str]()
+    source_needs = set[str]()
+    dev_dependencies = set[str]()
     aliases = set[str]()
     for path, (_, content) in project.files.items():
         if basename(path) == "package.json" and layout.is_inside(f"{part.folder}/", dirname(path) or "."):
             package = _parse_manifest(content)
             versions = package.get("devDependencies") or {}
-            needed.update(package.get("dependencies") or (), package.get("peerDependencies") or ())
-            for_development.update(versions)
+            source_needs.update(package.get("dependencies") or (), package.get("peerDependencies") or ())
+            dev_dependencies.update(versions)
             aliases.update(name for name in versions if f"{versions[name]}@".startswith(f"npm:{package.get('name')}@"))
         elif layout.is_source(path, part.language):
-            needed.update(list_imports(path, content.decode(errors="replace")))
+            source_needs.update(list_imports(path, content.decode(errors="replace")))
         elif layout.belongs_to_tests(path):
-            tested.update(list_imports(path, content.decode(errors="replace")))
-    return (tested & for_development | aliases) - needed
+            test_imports.update(list_imports(path, content.decode(errors="replace")))
+    return (test_imports & dev_dependencies | aliases) - source_needs
 
 
 def list_copies(stores: Sequence[Path], names: Container[str]) -> Iterator[Path]:
     """Yield the installed packages of these names under any alias and at any depth, unless a test tool needs them."""
     installed = {}
-    waiting = [*stores, *(inner for store in stores for inner in store.glob(".*/*/node_modules"))]
-    for store in waiting:  # grows
+    queue = [*stores, *(inner for store in stores for inner in store.glob(".*/*/node_modules"))]
+    for store in queue:  # the list grows during the loop
         for file in (*store.glob("*/package.json"), *store.glob("@*/*/package.json")):
             if not file.parent.is_symlink() and file.is_file():
                 installed[file.parent] = _parse_manifest(file.read_bytes())
-                waiting.append(file.parent / "node_modules")
+                queue.append(file.parent / "node_modules")
 
     # Follow the test tools' dependencies as Node resolves them: in the nearest node_modules above.
     needed = {folder for folder, package in installed.items() if re.search(TEST_TOOLS, str(package.get("name")))}
-    waiting = list(needed)
-    for folder in waiting:  # grows
+    queue = list(needed)
+    for folder in queue:  # the list grows during the loop
         for name in installed.get(folder, {}).get("dependencies") or ():
             places = (above / "node_modules" / name for above in (folder, *folder.parents))
             dependency = next((place.resolve() for place in places if place.exists()), folder)
             if dependency not in needed:
                 needed.add(dependency)
-                waiting.append(dependency)
+                queue.append(dependency)
 
     for folder, package in installed.items():
         if str(package.get("name")) in names and folder not in needed:

@@ -1,4 +1,4 @@
-"""vitest, jest, mocha and `node --test`, each with a report in JSON."""
+"""Run a mined Node project's tests with vitest, jest, mocha or `node --test`, and read the JSON report."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ from haloforge.judge.verifiers.projects.workspace_server import HOME, Files
 _IN_TEST_FOLDER = re.compile(r"(?:.*/)?(?:tests?|spec)/(?!.*fixtures?/).*\.[cm]?[jt]sx?")
 _DEFINES_TESTS = re.compile(rb"\b(?:it|test|describe)(?:\.\w+)*\s*[(`]")
 _BEGINS_TEST = re.compile(rb"(?<!\.)" + _DEFINES_TESTS.pattern)
-_BUILT = re.compile(r"/(?:node_modules|dist)(?:/|$)|^\./build(?:/|$)|\.min(?:\.js)?$")
+_BUILD_OUTPUT_PATH = re.compile(r"/(?:node_modules|dist)(?:/|$)|^\./build(?:/|$)|\.min(?:\.js)?$")
 _DOES_NOT_PARSE = re.compile(
     r"SyntaxError|Transform failed|Parse failure|Failed to parse|PARSE_ERROR|error.{0,20}TS\d+"
 )
-_FRAME = re.compile(r"\n\s+at .*|\x1b\[[\d;]*m")
+_STACK_FRAME_OR_COLOR = re.compile(r"\n\s+at .*|\x1b\[[\d;]*m")
 _MAX_NAME_CHARACTERS = 300
 _STATUSES = {"passed": r.PASSED, "failed": r.TESTS_FAILED}
-_COUNTER = f"""const seen = new Set(), {{ appendFileSync }} = require("fs");
+_COUNTER_SCRIPT = f"""const seen = new Set(), {{ appendFileSync }} = require("fs");
 const file = __dirname + "{REACHED.removeprefix(HOME)}";
 process.haloforgeCount = (number) => seen.has(number) || (seen.add(number), appendFileSync(file, number + "\\n"));
 """
@@ -77,7 +77,7 @@ class NodeSuite(FileSuite):
         return f'{text}\n// @ts-ignore\n;globalThis.process.haloforgeCanary?.("{name}", {tools}, globalThis);\n'
 
     @cached_property
-    def _tools(self) -> str:
+    def _test_tools_pattern(self) -> str:
         """The pattern of the modules that only tests may import."""
         names = sorted(list_test_packages(self.project, self.part))
         return "|".join([TEST_TOOLS, *(f"^{re.escape(name)}(?:/|$)" for name in names)])
@@ -92,12 +92,12 @@ class NodeSuite(FileSuite):
             if name in self._test_imports:
                 yield USES_TESTS
             elif not name.startswith("./"):
-                yield from [f"imports {name}"] if re.search(self._tools, name) else ()
-            elif _BUILT.search(name) and not _BUILT.search(f"./{path}"):
+                yield from [f"imports {name}"] if re.search(self._test_tools_pattern, name) else ()
+            elif _BUILD_OUTPUT_PATH.search(name) and not _BUILD_OUTPUT_PATH.search(f"./{path}"):
                 yield USES_COPY
 
     def list_own_files(self) -> Files:
-        texts = {"counter.cjs": _COUNTER, "tools.json": json.dumps(self._tools)}
+        texts = {"counter.cjs": _COUNTER_SCRIPT, "tools.json": json.dumps(self._test_tools_pattern)}
         texts |= {name: read_script(name) for name in ("reporter.mjs", "vitest_reporter.mjs")}
         texts |= {f"{name}.cjs": read_script(f"{name}.js") for name in ("watch", "warm", "ending", "mocha_reporter")}
         return {name: (stat.S_IFREG | 0o644, text.encode()) for name, text in texts.items()}
@@ -117,24 +117,24 @@ class NodeSuite(FileSuite):
         else:
             flags = ["--run", "--bail=0", "--coverage.enabled=false", "--reporter=json", f"--outputFile={REPORT}"]
             flags.append(f"--reporter={HOME}/vitest_reporter.mjs")
-        if names and runner != NODE_TEST:  # that one matches each level of a name by itself
+        if names and runner != NODE_TEST:  # node:test matches each level of a nested name separately
             flags.insert(0, f"--{'grep' if runner == MOCHA else 'testNamePattern'}={_write_pattern(names)}")
 
         options = f"{self.part.environment.variables.get('NODE_OPTIONS', '')} --require {HOME}/counter.cjs"
         options += f" --require {HOME}/watch.cjs"
         env = ["env", "CI=1", "OPENSSL_CONF=/dev/null", *_ONE_WORKER]
-        cold = [*env, f"NODE_OPTIONS={options} --require {HOME}/ending.cjs"]
-        if runner not in (JEST, VITEST):  # the others start quickly
-            return Command([*cold, *command], [*flags, *paths])
+        cold_start = [*env, f"NODE_OPTIONS={options} --require {HOME}/ending.cjs"]
+        if runner not in (JEST, VITEST):  # only jest and vitest start slowly enough to need a warm process
+            return Command([*cold_start, *command], [*flags, *paths])
 
-        at = next(at for at, word in enumerate(command) if at and not word.startswith("-"))
-        node = command[:at]
-        entry, *kept = command[at:]
-        warm = [*env, f"NODE_OPTIONS={options}", *node, f"{HOME}/warm.cjs", runner, entry]
-        return Command([*cold, *node, entry], [*kept, *flags, *paths], warm)
+        index = next(index for index, word in enumerate(command) if index and not word.startswith("-"))
+        node = command[:index]
+        entry, *runner_flags = command[index:]
+        warm_start = [*env, f"NODE_OPTIONS={options}", *node, f"{HOME}/warm.cjs", runner, entry]
+        return Command([*cold_start, *node, entry], [*runner_flags, *flags, *paths], warm_start)
 
     def _ignore_others(self, files: Sequence[str]) -> Iterator[str]:
-        """Yield flags by which mocha skips the other test files of its config's `spec`. Set-up files in it stay."""
+        """Yield flags that make mocha skip the other test files in its config's `spec`, but not the set-up files."""
         if HAS_SPEC not in self.part.environment.variables:
             return
         for file in self.list_test_files():
@@ -144,20 +144,21 @@ class NodeSuite(FileSuite):
 
     def parse_report(self, files: Sequence[str], report: str, output: str) -> Report:
         try:
-            results = (whole := json.loads(report))["testResults"]
-            found = Report([test for result in results for test in _list_tests(result)])
-            found.error = _tidy(next((result["message"] for result in results if result.get("message")), ""))
-            if whole.get("numRuntimeErrorTestSuites"):  # jest counts failed hooks and stray errors so
+            results = (report_json := json.loads(report))["testResults"]
+            parsed = Report([test for result in results for test in _list_tests(result)])
+            parsed.error = _tidy(next((result["message"] for result in results if result.get("message")), ""))
+            if report_json.get("numRuntimeErrorTestSuites"):  # jest counts failed hooks and stray errors here
                 messages = (result["message"].partition("Test suite failed to run")[2] for result in results)
-                found.errors["outside of the tests"] = _tidy("".join(messages))
+                parsed.errors["outside of the tests"] = _tidy("".join(messages))
         except (ValueError, KeyError, TypeError, AttributeError):
-            found = Report()
-        if not found.tests:
-            found.error = found.error or _tidy(output)
-            if f"Cannot find module '{self.project.name}'" in found.error:
-                found.error = f"its runner needs an installed copy of {self.project.name}, which answers must not see"
-            found.ending = r.COMPILE_ERROR if _DOES_NOT_PARSE.search(found.error) else ""
-        return found
+            parsed = Report()
+
+        if not parsed.tests:
+            parsed.error = parsed.error or _tidy(output)
+            if f"Cannot find module '{self.project.name}'" in parsed.error:
+                parsed.error = f"its runner needs an installed copy of {self.project.name}, which answers must not see"
+            parsed.ending = r.COMPILE_ERROR if _DOES_NOT_PARSE.search(parsed.error) else ""
+        return parsed
 
 
 def _write_pattern(names: Sequence[str]) -> str:
@@ -173,4 +174,4 @@ def _list_tests(result: Mapping[str, Any]) -> Iterator[TestResult]:
 
 
 def _tidy(message: str) -> str:
-    return re.sub(r"\n\s*\n", "\n", _FRAME.sub("", message)).strip()
+    return re.sub(r"\n\s*\n", "\n", _STACK_FRAME_OR_COLOR.sub("", message)).strip()

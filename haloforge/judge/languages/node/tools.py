@@ -1,4 +1,4 @@
-"""Where Node, TypeScript, packages and our scripts are. Sandboxes see no more of nvm's, conda's or npm's folders."""
+"""Locate Node, TypeScript, packages and our scripts. Sandboxes see only these parts of nvm, conda or npm folders."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ def read_script(name: str) -> str:
 
 
 def locate_node(path: str) -> Tool | None:
-    real = ask_tool(path, "-p", "process.execPath")  # also where a version manager's proxy answers
-    if not real:
+    executable = ask_tool(path, "-p", "process.execPath")  # also works through a version manager's shim
+    if not executable:
         return None
-    root = Path(real).parents[1]
-    return make_tool(root, str(Path(real).relative_to(root)), ["lib"] if (root / "conda-meta").is_dir() else [])
+    root = Path(executable).parents[1]
+    return make_tool(root, str(Path(executable).relative_to(root)), ["lib"] if (root / "conda-meta").is_dir() else [])
 
 
 def locate_tsc(path: str) -> Tool | None:
@@ -32,7 +32,7 @@ def locate_tsc(path: str) -> Tool | None:
 
 
 def find_typescript() -> str:
-    """Return the module behind `tsc`. Raises MissingTool."""
+    """Return the path of typescript.js, the module that `tsc` runs. Raises MissingTool."""
     module = Path(find_tool_path("tsc")).resolve().parents[1] / "lib/typescript.js"
     if not module.exists():
         raise MissingTool(f"the verifier needs {module}, which TypeScript 4 to 6 have; install one of them")

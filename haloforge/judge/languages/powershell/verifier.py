@@ -1,7 +1,7 @@
-"""`powershell`: whether a script parses; nothing is run, and nothing so judged is trained on.
+"""The `powershell` verifier, which only checks that a script parses. Nothing is run, and its verdicts train nothing.
 
-By PowerShell's own parser where `pwsh` is installed, kept running in a sandbox of its own. Otherwise by tree-sitter's
-grammar, which refuses some right scripts: what it flags is `unknown`.
+If `pwsh` is installed, PowerShell's own parser is used, and kept running in a sandbox. Otherwise tree-sitter's grammar
+is used. That grammar rejects some valid scripts, so its rejections give the verdict `unknown`.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ PARSER_PACKAGES = ("tree-sitter", "tree-sitter-powershell")
 PARSE_TIMEOUT_S = 10.0
 """Wall-clock limit for one script, including the parser's start if it is not running yet."""
 MAX_SCRIPTS_PER_PARSER = 500
-"""Scripts after which the parser is started anew."""
+"""The parser is restarted after this many scripts."""
 MAX_ANSWER_BYTES = 1 * MIB
-_PARSING = Limits(cpu_s=5, wall_s=PARSE_TIMEOUT_S, memory_bytes=512 * MIB, output_bytes=MAX_ANSWER_BYTES)
-_SERVING = Limits(
+_TREE_SITTER_LIMITS = Limits(cpu_s=5, wall_s=PARSE_TIMEOUT_S, memory_bytes=512 * MIB, output_bytes=MAX_ANSWER_BYTES)
+_PWSH_LIMITS = Limits(
     cpu_s=1e6,
     wall_s=1e6,
     memory_bytes=2048 * MIB,
@@ -47,7 +47,7 @@ _SERVING = Limits(
     processes=128,
     open_files=1024,
 )
-_USERS = "/etc/passwd"
+_PASSWD_FILE = "/etc/passwd"
 """pwsh does not start unless it can read this file."""
 _VARIABLES = (*DOTNET_VARIABLES, "HOME=/tmp", "POWERSHELL_TELEMETRY_OPTOUT=1", "POWERSHELL_UPDATECHECK=Off")
 _GAVE_UP = "the parser did not finish"
@@ -86,10 +86,10 @@ class PowerShellVerifier(Verifier):
 
     def required_tools(self, language: str) -> tuple[str, ...]:
         self._known(language)
-        return (find_tool_path(PWSH),) if _parser() == PWSH else ()
+        return (find_tool_path(PWSH),) if _choose_parser() == PWSH else ()
 
     def prepare(self, languages: Sequence[str] = ()) -> str:
-        _parser()
+        _choose_parser()
         return super().prepare([name for name in languages if parse_language(name) == "powershell"])
 
     def fingerprint(self) -> dict[str, Any] | None:
@@ -97,14 +97,16 @@ class PowerShellVerifier(Verifier):
 
     def judge(self, answer: Answer) -> VerifyResult:
         task = answer.task
-        named = parse_language(task.language)
+        task_language = parse_language(task.language)
         foreign = "" if answer.as_it_stands else find_foreign_fences(answer.text, ["powershell"])
-        language = named or foreign or "powershell"
+        language = task_language or foreign or "powershell"
         trial = Trial(task, assemble_answer(answer, language), metadata={"language": language, "check_only": True})
         if not trial.program.code.strip():
             trial.end(r.NO_CODE, "the answer has no code")
         elif foreign:
-            trial.end(r.NO_CODE, f"the answer's code is in {foreign}, but the task asks for {named or self.name}")
+            trial.end(
+                r.NO_CODE, f"the answer's code is in {foreign}, but the task asks for {task_language or self.name}"
+            )
         elif language != "powershell":
             trial.end(r.UNKNOWN, f"verifier powershell cannot judge {language}; it knows powershell")
         elif task.has_checks:
@@ -114,8 +116,10 @@ class PowerShellVerifier(Verifier):
         return trial.result()
 
     def _parse(self, trial: Trial) -> None:
-        trial.metadata["parser"] = parser = _parser()
-        error, trial.cpu_s = (self._by_pwsh if parser == PWSH else self._by_tree_sitter)(trial.program.code)
+        trial.metadata["parser"] = parser = _choose_parser()
+        error, trial.cpu_s = (self._parse_with_pwsh if parser == PWSH else self._parse_with_tree_sitter)(
+            trial.program.code
+        )
         trial.level = self.level
         trial.trust = "build"
         trial.error = make_printable(error) if error else None
@@ -126,30 +130,33 @@ class PowerShellVerifier(Verifier):
         else:
             trial.end(r.UNKNOWN, f"{parser} cannot parse it, but it may still be valid PowerShell")
 
-    def _by_tree_sitter(self, script: str) -> tuple[str, float]:
+    def _parse_with_tree_sitter(self, script: str) -> tuple[str, float]:
         """Parse with tree-sitter. Return the first syntax error (or "") and the CPU seconds used."""
         site, *packages = _packages()
         argv = [os.path.realpath(sys.executable), "-I", "-S", "-c", _TREE_SITTER, site]
-        with self.box({}, _PARSING, packages) as opened:
-            outcome = opened.run(argv, (script.rstrip() + "\n").encode("utf-8", "replace"))
+        with self.box({}, _TREE_SITTER_LIMITS, packages) as parser_sandbox:
+            outcome = parser_sandbox.run(argv, (script.rstrip() + "\n").encode("utf-8", "replace"))
         if outcome.ended_by:
             return _GAVE_UP, outcome.cpu_s
         if not outcome.ok:
             raise SandboxFault(f"tree-sitter does not work on this node: {make_printable(outcome.stderr)}")
         return json.loads(outcome.stdout), outcome.cpu_s
 
-    def _by_pwsh(self, script: str) -> tuple[str, float]:
-        """Parse with pwsh, restarting it if earlier scripts ended it. Return the first errors (or "") and 0.0."""
+    def _parse_with_pwsh(self, script: str) -> tuple[str, float]:
+        """Parse with pwsh. Return the first errors (or "") and 0.0 CPU seconds.
+
+        If pwsh fails after it has parsed other scripts, they may be the cause, so a new pwsh gets one more try.
+        """
         with self._lock:
             for _ in range(2):
                 try:
                     return self._ask_pwsh(script), 0.0
                 except SandboxFault:
-                    alone = self._asked == 1
+                    was_first_script = self._asked == 1
                     self._end_pwsh()
-                    if alone:
+                    if was_first_script:
                         break
-            self._ask_pwsh("1")  # raises where pwsh itself does not work here
+            self._ask_pwsh("1")  # raises if pwsh itself is broken on this node
             return _GAVE_UP, 0.0
 
     def _ask_pwsh(self, script: str) -> str:
@@ -158,12 +165,13 @@ class PowerShellVerifier(Verifier):
             self._end_pwsh()
             command = (find_tool_path(PWSH), "-NoLogo", "-NoProfile", "-NonInteractive", "-File", "parse.ps1")
             files = {"parse.ps1": _SERVER}
-            mounts = (*list_tool_folders([PWSH]), _USERS)
-            self._pwsh = sandbox.box(files, _SERVING, level=self.level, mounts=mounts, talks=True).__enter__()
-            self._pwsh.start([find_tool_path("env"), *_VARIABLES, *command], _SERVING)
+            mounts = (*list_tool_folders([PWSH]), _PASSWD_FILE)
+            self._pwsh = sandbox.box(files, _PWSH_LIMITS, level=self.level, mounts=mounts, talks=True).__enter__()
+            self._pwsh.start([find_tool_path("env"), *_VARIABLES, *command], _PWSH_LIMITS)
+
         self._asked += 1
         answer = self._pwsh.ask(script.encode("utf-8", "replace"), PARSE_TIMEOUT_S, MAX_ANSWER_BYTES)
-        return answer[1:].decode("utf-8", "replace")  # an empty message is none
+        return answer[1:].decode("utf-8", "replace")  # the server prefixes a space, so that no reply is empty
 
     def _end_pwsh(self) -> None:
         pwsh = self._pwsh
@@ -177,7 +185,7 @@ class PowerShellVerifier(Verifier):
         super().cleanup()
 
 
-def _parser() -> str:
+def _choose_parser() -> str:
     """Return which parser this node has. Raises MissingTool where it has none."""
     if has_tool(PWSH):
         return PWSH
@@ -189,13 +197,13 @@ def read_parser_versions() -> dict[str, str | None]:
     """Return the version of each parser tool or package, or None for one that is absent."""
     if has_tool(PWSH):
         return dict(read_versions([PWSH]))
-    found: dict[str, str | None] = {}
+    versions: dict[str, str | None] = {}
     for name in PARSER_PACKAGES:
         try:
-            found[name] = f"{name} {version(name)}"
+            versions[name] = f"{name} {version(name)}"
         except PackageNotFoundError:
-            found[name] = None
-    return found
+            versions[name] = None
+    return versions
 
 
 @cache

@@ -41,7 +41,7 @@ _COMMENT = re.compile(
 """Matches what follows "the answer is" in a remark that states no answer, as in "the answer is correct"."""
 _HAS_CONTENT = re.compile(r"\w|(?<!\\)[()\[\]{}<>]")
 """Markup alone is no answer, but brackets may be one."""
-_OPEN_GROUP = re.compile(r"(?:\\[a-zA-Z]++ ?\{|\{\\[a-zA-Z])(?:[^{}]++|\{[^{}]*+\})*+\Z")
+_OPEN_GROUP = re.compile(r"(?:\\[a-zA-Z]++ ?\{|\{\\[a-zA-Z])(?>(?:[^{}]++|\{[^{}]*+\})*)\Z")
 """A group of LaTeX that is not yet closed at the end of a text."""
 _LONGEST_GROUP = 500
 _OPTION = re.compile(r"\**\(?[A-J]\)?\**\.?")

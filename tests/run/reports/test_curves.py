@@ -64,6 +64,8 @@ def check(path: Path, statistics: dict) -> None:
             "train_loss": pytest.approx(2 - i / e["optimizer_steps"]),
             "eval_loss": None,
             "learning_rate": pytest.approx(0.001),
+            "reward": pytest.approx(e["pass_rate"]),
+            "equal_reward_share": pytest.approx(1 - e["outcomes"]["sometimes"] / sum(e["outcomes"].values())),
         }
         for e in statistics["cycles"][1:]
         for i in range(1, e["optimizer_steps"] + 1)

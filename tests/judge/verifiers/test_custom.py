@@ -42,7 +42,7 @@ def place(tmp_path, home, monkeypatch) -> Path:
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     monkeypatch.syspath_prepend(tmp_path)
-    monkeypatch.setattr(custom, "_installed_code", {})
+    monkeypatch.setattr(custom, "installed_code", {})
     (tmp_path / "checks").mkdir()
     (tmp_path / "checks/short.py").write_text(SHORT)
     (tmp_path / "checks/words.py").write_text("GOOD = 1.0\n")
@@ -119,7 +119,7 @@ def test_a_class_that_cannot_be_is_refused_with_what_is_wrong(place, number):
     "named", ["nowhere.py:Short", "nowhere:Short", "checks/short.py:", ":Short", "checks/short.py"]
 )
 def test_a_class_that_is_not_there_is_refused(place, named):
-    with pytest.raises(BadInput, match=r"nowhere|expected package\.module:Class or file\.py:Class|cannot be imported"):
+    with pytest.raises(BadInput, match=r"nowhere|expected package\.module:name or file\.py:name|cannot be imported"):
         get_verifier(named)
 
 

@@ -381,7 +381,7 @@ def test_a_custom_verifier_runs_its_tools_in_a_box():
 
 
 def test_every_status_has_its_reward_and_every_language_its_row():
-    assert set(rewards.GCC) == set(records.STATUSES)
+    assert set(rewards.GCC) == set(records.STATUSES) - {records.SCORED}
     assert {s for s, value in rewards.GCC.items() if value is None} == set(records.UNDECIDED)
     assert all(name == row.name for name, row in EVERY_LANGUAGE.items())
     assert rewards.execution("timeout", 3, 4) == 0.875

@@ -61,7 +61,9 @@ def main(argument: bytes, channel: int = 3) -> None:
 class Serving:
     def __init__(self, wire: Wire, code: str, path: str, modules: list[str]) -> None:
         self.wire = wire
-        self.code, self.path, self.modules = code, path, modules
+        self.code = code
+        self.path = path
+        self.modules = modules
         self.module = types.ModuleType(modules[0])
         self.module.__file__ = path
         self.objects: dict[int, Any] = {0: self.module}
@@ -87,7 +89,8 @@ class Serving:
     def _do(self, request: dict[str, Any]) -> None:
         """Handle one request and send the reply."""
         shown = sys.stdout, sys.stderr
-        sys.stdout, sys.stderr = self.out, self.err
+        sys.stdout = self.out
+        sys.stderr = self.err
         answer: dict[str, Any] = {}
         try:
             self.containers.apply_all(request, self.reader)
@@ -150,7 +153,8 @@ class Serving:
 
     def next(self, request: dict[str, Any], answer: dict[str, Any]) -> Any:
         """Return the next items of an iterator, at most `n`; none where it has ended."""
-        iterator, items = self.objects[request["r"]], []
+        iterator = self.objects[request["r"]]
+        items = []
         try:
             if request["v"] is not None:
                 items.append(iterator.send(self.reader.read(request["v"])))
@@ -164,15 +168,23 @@ class Serving:
         return self._written(items)
 
     def text(self, request: dict[str, Any], answer: dict[str, Any]) -> str:
-        how, value = request["how"], self.objects[request["r"]]
-        return str.__str__(str(value) if how == "str" else repr(value) if how == "repr" else format(value, how))
+        how = request["how"]
+        value = self.objects[request["r"]]
+        if how == "str":
+            text = str(value)
+        elif how == "repr":
+            text = repr(value)
+        else:
+            text = format(value, how)
+        return str.__str__(text)
 
     def enter(self, request: dict[str, Any], answer: dict[str, Any]) -> Any:
         value = self.objects[request["r"]]
         return self._written(type(value).__enter__(value))
 
     def leave(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
-        value, error = self.objects[request["r"]], self._raised(request["x"]) if request["x"] else None
+        value = self.objects[request["r"]]
+        error = self._raised(request["x"]) if request["x"] else None
         type(value).__exit__(value, type(error) if error else None, error, None)
 
     # -- values --
@@ -272,7 +284,9 @@ class Serving:
 
     def _raised(self, told: dict[str, Any]) -> BaseException:
         """Rebuild an exception sent by the tests' side."""
-        return self._exception_kind(told["f"])(*(self.reader.read(told["a"]) if told["a"] else ()))
+        kind = self._exception_kind(told["f"])
+        arguments = self.reader.read(told["a"]) if told["a"] else ()
+        return kind(*arguments)
 
     def _exception_kind(self, family: list[Any]) -> Any:
         """Return the answer's or Python's class of that name, or else create one with the same name and bases."""

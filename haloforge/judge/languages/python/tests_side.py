@@ -134,7 +134,8 @@ class RemoteSolution:
 
     def fail(self, why: str, reason: str = REFUSED) -> NoReturn:
         if self.failure is None:
-            self.failure, self.reason = why, reason
+            self.failure = why
+            self.reason = reason
         raise Refused(self.failure)
 
     # -- requests --
@@ -240,8 +241,11 @@ class RemoteSolution:
 
     def _value(self, json_value: Any, label: str, name: str = "") -> Any:
         """Decode a value and record its kinds under `label`. `name` is the attribute being looked up, if any."""
-        self.label, self.found, self.looked_up = label, set(), name
-        self.reader.nan, self.reader.empty = False, ""
+        self.label = label
+        self.found = set()
+        self.looked_up = name
+        self.reader.nan = False
+        self.reader.empty = ""
         self.containers.label = label
         tag = next(iter(json_value)) if type(json_value) is dict and len(json_value) == 1 else ""
         if tag in ("a", "ax", "ai"):
@@ -276,7 +280,9 @@ class RemoteSolution:
             )
 
     def _called_back(self, answer: dict[str, Any], label: str) -> dict[str, Any]:
-        number, arguments, keywords = answer["cb"], answer["a"], answer["k"]
+        number = answer["cb"]
+        arguments = answer["a"]
+        keywords = answer["k"]
         if type(number) is not int or not 0 <= number < len(self.callables) or type(arguments) is not list:
             raise InvalidMessage("a call of a function that it never got")
         if self.nested >= _MOST_NESTED:
@@ -361,7 +367,7 @@ class RemoteSolution:
         found = getattr(builtins, _name(family[0]), None)
         if isinstance(found, type) and issubclass(found, BaseException):
             return found
-        return next((one for base in family[2] if (one := self._builtin_base(base, depth + 1))), None)
+        return next(filter(None, (self._builtin_base(base, depth + 1) for base in family[2])), None)
 
     def _exception_class(self, family: list[Any], name: str = "", depth: int = 0) -> type[BaseException]:
         """Return the local class for an answer's exception: a builtin itself, or a stand-in that is created once."""
@@ -415,7 +421,9 @@ class RemoteSolution:
             error = type(kind.__name__, (Exception,), {"__str__": _get_message})(*arguments)
         if told.get("d"):
             attributes = self.reader.read(told["d"])
-            for name, value in attributes.items() if type(attributes) is dict else ():
+            if type(attributes) is not dict:
+                attributes = {}
+            for name, value in attributes.items():
                 is_public = type(name) is str and name.isidentifier() and name[0] != "_"
                 if is_public and not hasattr(Exception, name) and not callable(value):
                     with contextlib.suppress(AttributeError, TypeError):
@@ -426,7 +434,8 @@ class RemoteSolution:
 
     def _stepped(self, number: int, label: str) -> Iterator[Any]:
         """Yield the items of an answer's iterator, advancing it remotely on demand."""
-        taken, sent = 0, None
+        taken = 0
+        sent = None
         while taken < _MOST_ITEMS:
             count = 1 if taken < _ONE_BY_ONE else taken
             request = {"op": "next", "r": number, "n": count, "v": self._sent(sent, label)}
@@ -506,9 +515,9 @@ def _name(value: Any) -> str:
     return value
 
 
-def _related(one: type[BaseException], other: type[BaseException]) -> bool:
+def _related(error: type[BaseException], other: type[BaseException]) -> bool:
     """Return whether the builtin base of one exception class is, or derives from, that of the other."""
-    first, second = (next(kind for kind in each.__mro__ if kind.__module__ == "builtins") for each in (one, other))
+    first, second = (next(kind for kind in each.__mro__ if kind.__module__ == "builtins") for each in (error, other))
     return issubclass(first, second) or issubclass(second, first)
 
 
@@ -584,7 +593,9 @@ class SolutionFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
     """Gives the answer's module under the names that the tests import it by. `public` is what `import *` takes."""
 
     def __init__(self, solution: RemoteSolution, names: Sequence[str], public: Sequence[str]) -> None:
-        self.solution, self.names, self.public = solution, names, public
+        self.solution = solution
+        self.names = names
+        self.public = public
 
     def find_spec(self, fullname: str, path: Any = None, target: Any = None) -> importlib.machinery.ModuleSpec | None:
         return importlib.machinery.ModuleSpec(fullname, self) if fullname in self.names else None

@@ -158,7 +158,7 @@ def _equals(expected: list[Any], readings: list[Any]) -> bool:
     """Compare parsed answers. A list such as "1/2 or 0.5" matches if each of its members does."""
     # Without their names, only the order tells the values apart.
     if expected and _names_several_unknowns(expected[0]):
-        readings = [one for one in readings if _has_names(one) or _equals_in_order(expected[0], one)]
+        readings = [reading for reading in readings if _has_names(reading) or _equals_in_order(expected[0], reading)]
     return verify(expected, readings, timeout_seconds=None) or any(
         isinstance(reading, sympy.FiniteSet)
         and all(verify(expected, member, timeout_seconds=None) for member in reading.args)

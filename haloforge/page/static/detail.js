@@ -13,7 +13,8 @@ function makeChip(sample, isChosen) {
     "aria-pressed": isChosen,
     "data-key": sample.number,
   };
-  const mark = { good: "✓", bad: "✗", open: "?" }[attributes.class];
+  const marks = { good: "✓", bad: "✗", open: "?" };
+  const mark = Number.isFinite(sample.reward) ? `(${+sample.reward.toPrecision(3)})` : marks[attributes.class];
   return make("button", attributes, `${mark} ${sample.temperature || sample.fewShot ? sample.name : sample.name.replace(/^\d+/, "greedy")}`);
 }
 

@@ -402,7 +402,9 @@ def test_full_sft_from_a_random_checkpoint_learns_and_reloads_as_it_was(dtype, t
     assert Path(report.model_dir) == tmp_path / "out" / "final_model"
     assert report.update.loss_after < 0.5 * report.update.loss_before
     assert report.train_rows + report.eval_rows == 48
-    assert {tuple(sorted(row)) for row in logged} == {("epoch", "grad_norm", "learning_rate", "step", "train_loss")}
+    assert {tuple(sorted(row)) for row in logged} == {
+        ("entropy", "epoch", "grad_norm", "learning_rate", "step", "train_loss")
+    }
 
     # The saved folder stands alone: dtype, tokenizer, and the losses that the report gives.
     assert str(AutoConfig.from_pretrained(report.model_dir).dtype) == f"torch.{dtype}"

@@ -96,7 +96,7 @@ def resolve(kind: type[ConfigT], layers: Iterable[ConfigLayer]) -> ResolvedConfi
     known = list_keys(kind)
     for layer in layers:
         for path, value in translate_keys(known, layer.source, _unify_names(layer)).items():
-            if (path, value) == (TYPE_KEY, CUSTOM_TYPE) and set(":.") & set(str(_verifier_type(data))):
+            if (path, value) == (TYPE_KEY, CUSTOM_TYPE) and _names_users_code(str(_verifier_type(data))):
                 continue  # an earlier layer has already named the class
             set_nested(data, path, value)
             sources = {key: source for key, source in sources.items() if not key.startswith(f"{path}.")}
@@ -130,12 +130,16 @@ def _check_threshold(config: Mapping[str, Any], source: str) -> None:
     """Built-in verifiers give rewards from 0 to 1. Only a user's own verifier can reach a threshold beyond that."""
     threshold = config["raft"]["reward_threshold"]
     verifier = config["verifier"]["type"]
-    may_be_users_own = verifier == "chain" or ":" in verifier or "." in verifier
+    may_be_users_own = verifier == "chain" or _names_users_code(verifier)
     if threshold is not None and not may_be_users_own and not 0 <= threshold <= 1:
         raise BadInput(
             f"{source}: {THRESHOLD_KEY} must be at least 0 and less than or equal to 1 with verifier {verifier}, "
             f"got {threshold:g}"
         )
+
+
+def _names_users_code(verifier: str) -> bool:
+    return ":" in verifier or "." in verifier
 
 
 def _verifier_type(data: Mapping[str, Any]) -> Any:

@@ -57,6 +57,7 @@ nav:
       - concepts/night.md
       - concepts/verifiers.md
       - concepts/sandbox.md
+      - glossary.md
   - Reference:
       - reference/cli.md
       - reference/config.md

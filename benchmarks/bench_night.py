@@ -37,11 +37,11 @@ class Aim(NamedTuple):
 
 
 AIMS = {
-    "lost 10": Aim("a model that lost 10 points is delivered", "%", True, 10, 1),
+    "lost 10": Aim("a model that lost 10 points is selected", "%", True, 10, 1),
     "lost 3": Aim("one that lost 3 points", "%", True, None, 12),
     "gained 5": Aim("a gain of 5 points is thrown away", "%", True, 20, 3),
-    "peak": Aim("of a peak of 10 points that later passes, delivered", "", False, 6, 8),
-    "healthy": Aim("a healthy run goes back", "%", True, 10, 10),
+    "peak": Aim("points kept of a temporary 10-point peak", "", False, 6, 8),
+    "healthy": Aim("a healthy run rolls back", "%", True, 10, 10),
     "references": Aim("references worth 10 points are dropped", "%", True, 20, 5),
     "gained 10": Aim('a gain of 10 points is called "Better"', "%", False, None, 80),
     "no gain": Aim('no gain is called "Better"', "%", True, 3, 3),
@@ -126,7 +126,7 @@ def main() -> None:
         further = {size: pool.submit(describe_further_learners, size, nights) for size in SIZES}
 
     missed = print_aims({size: rates[size].result() | times[size].result() for size in SIZES})
-    print('\nWithout aims: the mean gain that is delivered, in points, and how often it is called "Better".\n')
+    print('\nWithout aims: the mean gain of the selected model, in points, and how often it is called "Better".\n')
     for name in learners.FURTHER_LEARNERS:
         print(f"| {name} | {' | '.join(further[size].result()[name] for size in SIZES)} |")
     sys.exit(1 if missed else 0)

@@ -1,5 +1,5 @@
 # The embedded demo: what `python -m haloforge.raft` runs without arguments. Small programs in C, gcc and their
-# tests as the only teacher. Everything it needs is made on first use, under HALOFORGE_HOME.
+# tests as the only reward. Everything it needs is made on first use, under HALOFORGE_HOME.
 model: builtin:practice/base
 prompts: builtin:practice/prompts.jsonl
 output_dir: runs/demo
@@ -21,7 +21,7 @@ lora:
   alpha: 16
 
 training:
-  warmup_steps: 0   # a cycle has under 40 steps, which warm-up and average would only delay
+  warmup_steps: 0   # a cycle has under 40 steps, too few for warm-up and weight averaging
   average_steps: 0
   epochs: 1
   batch_size: 8

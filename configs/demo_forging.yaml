@@ -1,4 +1,4 @@
-# What a checker that can be forged teaches: the demo in Python from a corpus in which some solutions end the process with
+# Reward hacking against a weak verifier: the Python demo, from a corpus in which some solutions end the process with
 # exit status 0. With `asserts` for the verifier (`make demo-forging`) the same run unlearns it.
 model: builtin:practice_forging/base
 prompts: builtin:practice_forging/prompts.jsonl

@@ -1,5 +1,5 @@
-# The demo in Python: as demo.yaml, with small functions in place of programs, and asserts as their only teacher. The
-# tests run in one box and the answer in another, so that no answer can say of itself that it is right.
+# The demo in Python: as demo.yaml, with small functions in place of programs, and asserts as the only reward. The
+# tests run in one sandbox and the answer in another, so that an answer cannot forge its verdict.
 model: builtin:practice_python/base
 prompts: builtin:practice_python/prompts.jsonl
 output_dir: runs/demo-python

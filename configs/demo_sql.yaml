@@ -1,4 +1,4 @@
-# A small code model learns to answer people's questions to one database (GeoQuery), and is shown no right query.
+# A small code model learns text-to-SQL on one database (GeoQuery) by RAFT alone, without SFT on reference queries.
 # `make demo-sql` writes the tasks. Sampling and training have their defaults.
 model: ibm-granite/granite-4.0-350m
 prompts: runs/geoquery/train.jsonl

@@ -1,5 +1,6 @@
-# The demo with pictures: a tiny model that sees adds the digits of drawn numbers. Its base forgets the ten in most sums of
-# ten and more, and sometimes makes up digits that have the right sum. All is made on first use, under HALOFORGE_HOME.
+# The demo with images: a tiny vision-language model adds the digits of drawn numbers. The base model drops the tens
+# digit of most two-digit sums, and sometimes invents digits that have the correct sum.
+# Everything is created on first use, under HALOFORGE_HOME.
 model: builtin:practice_vision/base
 prompts: builtin:practice_vision/prompts.jsonl
 output_dir: runs/demo-vision

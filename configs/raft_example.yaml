@@ -1,4 +1,4 @@
-# RAFT with the documented keys, those of the recipe as comments. `haloforge raft train --config raft_example.yaml`
+# Common RAFT settings; the tuned defaults are commented out. `haloforge raft train --config raft_example.yaml`
 # All keys: docs/reference/config.md, or `haloforge config schema raft` for your editor.
 
 sft_checkpoint: models/sft/final_model    # a model folder, or an adapter folder, whose base is read from its config

@@ -1,15 +1,15 @@
 # haloforge sft train --config sft_example.yaml --data my.jsonl
-# Every key of docs/reference/config.md may stand here; these are the ones that most people set. A typed flag wins over this file.
+# Every key of docs/reference/config.md works here; these are the most common ones. Flags override this file.
 
 model:
   name: Qwen/Qwen2.5-Coder-7B          # a hub id or a folder (also --model); or an adapter to continue
-  trust_remote_code: true              # runs Python code that comes with the model, where it brings any
+  trust_remote_code: true              # runs Python code that comes with the model, if any
   attn_implementation: eager           # the trainer's attention; without this line: sdpa
 
 data:
   train_file: data/train.jsonl         # (also --data) one {"prompt": …, "completion": …} or {"text": …} per line
   validation_split: 0.05               # share of the prompts held out, with all their rows, to measure eval_loss
-  max_seq_length: 2048                 # tokens; a longer row is left out and counted, never cut
+  max_seq_length: 2048                 # tokens; a longer row is dropped and counted, never truncated
 
 lora:
   r: 16
@@ -33,5 +33,5 @@ hardware:
 
 early_stopping:
   enabled: true
-  patience: 3                          # measurements of eval_loss (one per epoch) without progress
-  min_delta: 0.01                      # progress: lower by at least this
+  patience: 3                          # evaluations (one per epoch) without an improvement
+  min_delta: 0.01                      # the smallest decrease of eval_loss that counts

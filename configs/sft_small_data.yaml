@@ -1,4 +1,4 @@
-# Fine-tuning on up to 10,000 rows: several epochs, and the early end when the held-out loss stops falling.
+# Fine-tuning on up to 10,000 rows: several epochs, and early stopping when the held-out loss stops falling.
 #   haloforge sft train --config sft_small_data.yaml --model path/to/model --data train.jsonl
 lora:
   dropout: 0.1

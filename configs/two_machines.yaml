@@ -1,4 +1,4 @@
-# Two Linux machines: the head trains, both generate and verify. docs/guides/cluster.md tells how they come together; then
+# Two Linux machines: the head trains, both generate and verify. docs/guides/cluster.md shows how to join them; then
 #   cluster/submit.sh python -m haloforge.raft --config configs/two_machines.yaml
 # Paths are looked for in the folder that the job is submitted from, then under HALOFORGE_HOME of the head.
 model: models/base
@@ -17,7 +17,7 @@ verifier:
   type: execution
 
 # Which machine does what, by address or host name. Unset: the trainer on the head, and an engine on each machine that
-# can run one. The base model travels once to a machine that has not got it. Verifiers: one per CPU that is
+# can run one. The base model is copied once to a machine that lacks it. Verifiers: one per CPU that is
 # left, on every machine that has the compilers.
 placement:
   generator_node: null

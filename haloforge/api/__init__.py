@@ -43,7 +43,7 @@ def train_raft(
         verifier: a verifier's name, a `Verifier` class or instance, a function `(completion, task)` that passes or
             fails, or a reward function as for TRL or verl. A list of those, or of pairs with a weight, is their sum.
         fresh: move an earlier run in the output folder aside, instead of resuming it.
-        hours: end after this time, between two updates and with a measured model.
+        hours: end after this time, between two updates and with an evaluated model.
         quiet: print only warnings and the final table.
         settings: keys of the config, which override it: `model="…"`, `raft={"num_cycles": 2}`.
 
@@ -73,7 +73,7 @@ def train_sft(
     quiet: bool = False,
     **settings: Any,
 ) -> Result:
-    """Fine-tune a model on right answers, as `haloforge sft train` does. Other arguments and errors: see `train_raft`.
+    """Fine-tune a model on given answers, as `haloforge sft train` does. Other arguments and errors: see `train_raft`.
 
     Args:
         tasks: rows with `prompt` and `completion`, `messages` or `text`: a file, a list, or a `datasets.Dataset`.
@@ -107,7 +107,7 @@ def evaluate_model(
     quiet: bool = False,
     **settings: Any,
 ) -> Result:
-    """Measure a model on tasks, as `haloforge benchmark run` does. Other arguments and errors: see `train_raft`.
+    """Evaluate a model on tasks, as `haloforge benchmark run` does. Other arguments and errors: see `train_raft`.
 
     Args:
         model: a model, adapter or run folder, or a hub id. With `url`, the model's name on that server.
@@ -149,7 +149,7 @@ def export_model(
     quiet: bool = False,
     **settings: Any,
 ) -> Result:
-    """Write a model for other programs, as `haloforge export` does. Other arguments and errors: see `train_raft`.
+    """Export a model to another format, as `haloforge export` does. Other arguments and errors: see `train_raft`.
 
     Args:
         model: a model, adapter or run folder, or a hub id. A run, or its `final_model`, brings its own
@@ -159,8 +159,8 @@ def export_model(
         quantize: for gguf, a type such as q8_0 or q4_k_m, or `smallest`.
         dtype: that of the merged weights. None: the base's, for gguf float16.
         llama_cpp: for gguf, a folder with llama.cpp's source. None: it is fetched.
-        tasks: what the exported model is measured with. None: a run's held-out tasks.
-        check: measure the exported model.
+        tasks: the tasks to evaluate the exported model on. None: a run's held-out tasks.
+        check: evaluate the exported model.
     """
     job_settings = Settings(RaftConfig, config, settings)
     name = name_model(model)

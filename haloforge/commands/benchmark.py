@@ -44,18 +44,18 @@ Url = Annotated[str | None, typer.Option(help="address of an OpenAI-compatible s
 AtOnce = Annotated[int | None, typer.Option(min=1, help="concurrent requests to the server (1; over https 8)")]
 Form = Annotated[
     Literal["auto", "chat", "infill", "completion"] | None,
-    typer.Option(help="with --url; infill: gaps by fill-in-the-middle; completion: for a base model (chat)"),
+    typer.Option(help="with --url; infill: fill-in-the-middle; completion: for a base model (chat)"),
 ]
 Request = Annotated[list[str] | None, typer.Option(help="with --url: a field of each request: reasoning_effort=low")]
-Samples = Annotated[int, typer.Option(min=0, help="samples per task, beside one greedy answer")]
+Samples = Annotated[int, typer.Option(min=0, help="samples per task, plus one greedy answer")]
 Limit = Annotated[int | None, typer.Option(min=1, help="use the first N tasks")]
-K = Annotated[str | None, typer.Option("--k", help="k of pass@k: 1,5,10,20 (1, 5 and 10, as far as samples go)")]
+K = Annotated[str | None, typer.Option("--k", help="k of pass@k: 1,5,10,20 (1, 5 and 10, up to --samples)")]
 Output = Annotated[
     str | None, typer.Option(help="result file, or for several models a folder (results/MODEL-TASKS.json)")
 ]
 Config = Annotated[str | None, typer.Option(help="YAML config, as for `raft train`")]
 Answers = Annotated[str | None, typer.Option(help="verify these answers (a file, or `reference`), not a model's")]
-Fresh = Annotated[bool, typer.Option("--fresh", help="sample again from the start")]
+Fresh = Annotated[bool, typer.Option("--fresh", help="discard stored samples and sample again")]
 
 
 @app.command()
@@ -69,11 +69,11 @@ def run(
     no_values: NoValues = False,
     limit: Limit = None,
     few_shot: Annotated[
-        str | None, typer.Option(help="tasks with references, or a run's folder; two examples stand before each task")
+        str | None, typer.Option(help="tasks with reference solutions, or a run folder; each prompt gets two examples")
     ] = None,
     verifier: Verifier = None,
     samples: Annotated[
-        int | None, typer.Option(min=0, help="samples per task, beside one greedy answer (20; with --url 0)")
+        int | None, typer.Option(min=0, help="samples per task, plus one greedy answer (20; with --url 0)")
     ] = None,
     k: K = None,
     temperature: Temperature = None,
@@ -89,7 +89,7 @@ def run(
     quiet: Quiet = False,
     debug: Debug = False,
 ) -> None:
-    """Measure a model on your own tasks."""
+    """Evaluate a model on your own tasks."""
     with exit_on_error(debug, quiet):
         server = choose_server(url, model, answers, at_once, form, request)
         if samples is None:
@@ -145,7 +145,7 @@ def evaluate(
     limit: Limit = None,
     input: Annotated[str | None, typer.Option(help="file or folder of the set, instead of the hub")] = None,
     samples: Annotated[
-        int | None, typer.Option(min=0, help="samples per task, beside one greedy answer (1; with --url 0)")
+        int | None, typer.Option(min=0, help="samples per task, plus one greedy answer (1; with --url 0)")
     ] = None,
     k: K = None,
     temperature: Temperature = None,
@@ -161,7 +161,7 @@ def evaluate(
     quiet: Quiet = False,
     debug: Debug = False,
 ) -> None:
-    """Measure a model on a public benchmark, prompted as the benchmark's own harness does."""
+    """Evaluate a model on a public benchmark, prompted as the benchmark's own harness does."""
     with exit_on_error(debug, quiet):
         from haloforge.data.prepare import find_set, tasks
         from haloforge.jobs.preparation.tasks import make_bad_rows
@@ -232,7 +232,7 @@ def full(
     prompts: Annotated[
         str, typer.Option("--tasks", "--prompts", help="tasks to train on")
     ] = "builtin:functions/train.jsonl",
-    held_out: Annotated[str, typer.Option(help="tasks to measure with")] = "builtin:functions/heldout.jsonl",
+    held_out: Annotated[str, typer.Option(help="tasks to evaluate on")] = "builtin:functions/heldout.jsonl",
     samples: Samples = 4,
     output: Annotated[str, typer.Option(help="folder for the results and the run")] = "results/full",
     config: Config = None,
@@ -240,7 +240,7 @@ def full(
     quiet: Quiet = False,
     debug: Debug = False,
 ) -> None:
-    """Measure a model, improve it with RAFT, and measure it again on tasks that it never saw."""
+    """Evaluate a model on held-out tasks before and after RAFT."""
     from haloforge.benchmark.full import (
         MODEL_SUITES,
         SUMMARY_FILE,

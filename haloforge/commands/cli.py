@@ -25,15 +25,15 @@ SECTIONS = {
         "data": Command("data:app", "Prepare prompts with tests for RAFT, and rows for SFT."),
         "raft": Command("raft:group", "RAFT (rejection-sampling fine-tuning) with verifiers."),
         "status": Command("status:show_status", "Show what a run is doing or has done."),
-        "benchmark": Command("benchmark:app", "Measure models, and compare them."),
-        "export": Command("export:export", "Write a trained model for other programs."),
+        "benchmark": Command("benchmark:app", "Evaluate and compare models."),
+        "export": Command("export:export", "Export a trained model: merged, GGUF or ONNX."),
     },
     "Prepare a run": {
         "models": Command("models:app", "List, recommend, download, validate and remove models."),
         "sft": Command("sft:group", "Supervised fine-tuning (SFT) on prompts with answers."),
         "config": Command("config:app", "Show, check and describe configs."),
-        "plan": Command("plan:plan", "Show where a run would work, and with how much memory."),
-        "forecast": Command("raft:forecast", "Try a RAFT run for some minutes: what can it learn from?"),
+        "plan": Command("plan:plan", "Estimate a run's device placement and memory."),
+        "forecast": Command("raft:forecast", "Estimate a RAFT run's pass rates and duration."),
     },
     "Watch a run": {
         "ui": Command("page:serve_ui", "Watch runs in a browser."),
@@ -53,7 +53,7 @@ SECTIONS = {
     },
     "Experimental": {
         "improve": Command("improve:improve", "Train on a project, from making tasks to the export."),
-        "vlm": Command("vlm:app", "Improve and measure vision-language models."),
+        "vlm": Command("vlm:app", "Train and evaluate vision-language models."),
     },
 }
 """The sections of `haloforge --help`. The main commands are listed in the order in which a user needs them."""

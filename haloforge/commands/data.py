@@ -30,8 +30,8 @@ Seed = Annotated[int, typer.Option(min=0, help="random seed")]
 Url = Annotated[str | None, typer.Option(help="address of the service (its usual one)")]
 AtOnce = Annotated[int | None, typer.Option(min=1, help="concurrent requests (8; ollama 1)")]
 Price = Annotated[str | None, typer.Option(metavar="IN,OUT", help="USD per million tokens, to count the cost")]
-MaxCost = Annotated[float | None, typer.Option(min=0, help="stop after spending so many USD")]
-MaxTokens = Annotated[int | None, typer.Option(min=1, help="stop after so many tokens")]
+MaxCost = Annotated[float | None, typer.Option(min=0, help="stop after spending this many USD")]
+MaxTokens = Annotated[int | None, typer.Option(min=1, help="stop after this many tokens")]
 Quiet = Annotated[bool, typer.Option("--quiet", help="print no progress")]
 _MAX_REASONS_SHOWN = 5
 """`format_reasons` lists this many reasons, and sums up the rest in one line."""
@@ -49,7 +49,7 @@ def prepare(
     template: Annotated[
         Literal["qwen", "llama", "chatml"], typer.Option(help="chat template of the field `text` of sft rows")
     ] = "chatml",
-    system_prompt: Annotated[str | None, typer.Option(help="system text of every row")] = None,
+    system_prompt: Annotated[str | None, typer.Option(help="system prompt of every row")] = None,
     split: Annotated[str | None, typer.Option(help="split of the set (the one for training)")] = None,
     limit: Annotated[
         int | None, typer.Option(min=1, help="write at most N rows; fetches no more than it needs")
@@ -104,7 +104,7 @@ def split(
     file: Annotated[str, typer.Argument(help="file of prompts or SFT rows")],
     held_out: Annotated[float, typer.Option(min=0, max=1, help="share of the rows that is held out")] = 0.1,
     validation: Annotated[
-        float, typer.Option(min=0, max=1, help="share for validation.jsonl, by which a model is chosen")
+        float, typer.Option(min=0, max=1, help="share for validation.jsonl, which selects the checkpoint")
     ] = 0.0,
     functions: Annotated[
         int,
@@ -157,7 +157,7 @@ def decontaminate(
     words: Annotated[int, typer.Option(min=3, help="words in a row that count as an overlap")] = 10,
     debug: Debug = False,
 ) -> None:
-    """Remove rows that overlap with what a model is measured with, and say which and why."""
+    """Remove rows that overlap with evaluation data, and say which and why."""
     from haloforge.data.files import find_leaking_rows, read_all_rows, write_selections
 
     with exit_on_error(debug):
@@ -193,7 +193,7 @@ def stats(file: Annotated[str, typer.Argument(help="file of prompts or SFT rows"
 def validate(
     file: Annotated[str, typer.Argument(help="file of prompts with references")],
     verifier: Annotated[str, typer.Option(help="name from `haloforge verifiers list`")] = "auto",
-    changes: Annotated[int, typer.Option(min=0, help="mutants of each reference that its tests are tried on")] = 12,
+    changes: Annotated[int, typer.Option(min=0, help="mutants to test per reference solution")] = 12,
     output: Annotated[str | None, typer.Option(help="file for the findings (NAME.audit.jsonl)")] = None,
     max_workers: Annotated[int | None, typer.Option(min=1, help="answers verified at once (one per CPU)")] = None,
     packages: Annotated[str | None, typer.Option(help="packages that Python answers may import: numpy,attrs")] = None,
@@ -256,7 +256,9 @@ async def audit_with_progress(prompts: list[Task], judge: Judge, changes: int) -
     from haloforge.data.audit import audit
 
     if not any(prompt.reference for prompt in prompts):
-        raise BadInput('no prompt has a right answer to try its tests with: add "reference" (docs/reference/tasks.md)')
+        raise BadInput(
+            'no prompt has a reference solution to check its tests with: add "reference" (docs/reference/tasks.md)'
+        )
     stage = Stage("try the tests", unit="prompts", total=len(prompts))
 
     def count(finding: AuditFinding) -> None:
@@ -285,7 +287,7 @@ def generate(
 ) -> None:
     """Let a language model write tasks, and keep those whose solution passes their tests.
 
-    The same command continues a file that is not complete.
+    The same command resumes an incomplete file.
     """
     from haloforge.data.generating import TOPICS, TrainingDataGenerator, get_backend
     from haloforge.data.generating.backends import parse_price
@@ -331,14 +333,14 @@ def answer(
     price: Price = None,
     max_cost: MaxCost = None,
     max_tokens: MaxTokens = None,
-    hours: Annotated[float | None, typer.Option(help="stop after so many hours")] = None,
+    hours: Annotated[float | None, typer.Option(help="stop after this many hours")] = None,
     skip_bad: SkipBad = False,
     quiet: Quiet = False,
     debug: Debug = False,
 ) -> None:
     """Let a larger model answer tasks, and keep what passes their tests as rows for `sft train` (distillation).
 
-    A failed answer gets one more try. The same command continues a file that is not complete.
+    A failed answer gets one more try. The same command resumes an incomplete file.
     """
     from haloforge.config.deadline import parse_deadline
     from haloforge.data.generating.backends import Spent, parse_price

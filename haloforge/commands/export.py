@@ -15,24 +15,26 @@ def export(
     format_: Annotated[str, typer.Option("--format", help="merged, gguf or onnx")] = "merged",
     quantize: Annotated[
         str | None,
-        typer.Option(help="gguf: q8_0, q6_k, q5_k_m, q4_k_m, q4_0, or the smallest that answers as well (f16)"),
+        typer.Option(help="gguf: q8_0, q6_k, q5_k_m, q4_k_m, q4_0, or the smallest that keeps the accuracy (f16)"),
     ] = None,
     baseline: Annotated[float, typer.Option(min=0, max=1, help="smallest: keep 90% of the gain over this rate")] = 0.0,
     reference: Annotated[
         float | None, typer.Option(min=0, max=1, help="smallest: the trained model's rate on these tasks (f16's)")
     ] = None,
-    hours: Annotated[float | None, typer.Option(help="smallest: try no further one after so many hours")] = None,
+    hours: Annotated[float | None, typer.Option(help="smallest: stop searching after this many hours")] = None,
     output: Annotated[str | None, typer.Option(help="folder to write (exports/NAME-FORMAT)")] = None,
     dtype: Annotated[str | None, typer.Option(help="dtype of merged weights (the base's, or float32)")] = None,
-    prompts: Annotated[str | None, typer.Option(help="tasks to measure it with (the run's held-out ones)")] = None,
-    config: Annotated[str | None, typer.Option(help="how a model that is no run is asked, as for `raft train`")] = None,
-    tasks: Annotated[int, typer.Option(min=1, help="measure with at most so many tasks")] = 100,
-    check: Annotated[bool, typer.Option("--check/--no-check", help="measure what the format has lost")] = True,
+    prompts: Annotated[str | None, typer.Option(help="tasks to evaluate it on (the run's held-out ones)")] = None,
+    config: Annotated[
+        str | None, typer.Option(help="`raft train` config with the prompt settings, if no run has them")
+    ] = None,
+    tasks: Annotated[int, typer.Option(min=1, help="evaluate on at most this many tasks")] = 100,
+    check: Annotated[bool, typer.Option("--check/--no-check", help="evaluate the exported model")] = True,
     llama_cpp: Annotated[str | None, typer.Option(help="gguf: folder of llama.cpp's source (fetched)")] = None,
     upload: Annotated[str | None, typer.Option(help="also upload it to this hub id, OWNER/NAME")] = None,
     debug: Debug = False,
 ) -> None:
-    """Write a trained model for other programs, let it answer tasks there, and say what was lost."""
+    """Export a trained model, evaluate it in the target runtime, and report any drop in accuracy."""
     with exit_on_error(debug):
         from haloforge.commands.benchmark import resolve_settings
         from haloforge.config.deadline import parse_deadline

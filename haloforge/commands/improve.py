@@ -37,7 +37,7 @@ def improve(
     env: Env = None,
     teacher: Annotated[str | None, typer.Option(help="a larger model, asked about tasks that are never solved")] = None,
     backend: Annotated[
-        str | None, typer.Option(help="the teacher's, as in `data answer` (local; with --url openai)")
+        str | None, typer.Option(help="the teacher's backend, as in `data answer` (local; with --url openai)")
     ] = None,
     url: Url = None,
     price: Price = None,
@@ -46,7 +46,7 @@ def improve(
     set_: Set = None,
     debug: Debug = False,
 ) -> None:
-    """Make tasks, measure, train on right answers and by RAFT until the time is nearly up, measure, and export.
+    """Make tasks, evaluate the base model, train with SFT and RAFT until the deadline, evaluate again, and export.
 
     Training on a project is experimental: it has shown no gain so far (docs/results/learning.md#a-real-project).
     Each step is printed as you would type it. The same command resumes.

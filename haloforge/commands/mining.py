@@ -31,23 +31,23 @@ def mine(
     folder: Annotated[str, typer.Argument(help="folder of a project with tests, or of a part of it")],
     output: Annotated[str | None, typer.Option(help="file to write (data/NAME_mined.jsonl)")] = None,
     limit: Annotated[int | None, typer.Option(min=1, help="end after N tasks, spread over files and functions")] = None,
-    easy: Annotated[bool, typer.Option("--easy", help="with --limit, take mostly repairs and short gaps")] = False,
+    easy: Annotated[bool, typer.Option("--easy", help="with --limit, take mostly repairs and short FIM spans")] = False,
     kinds: Annotated[str | None, typer.Option(help="make only these kinds of tasks (function,gap,repair)")] = None,
     python: Python = None,
     test_command: TestCommand = None,
     env: Env = None,
-    prompt_tokens: Annotated[int, typer.Option(min=128, help="length of a prompt, at most")] = PROMPT_TOKENS,
+    prompt_tokens: Annotated[int, typer.Option(min=128, help="maximum prompt length")] = PROMPT_TOKENS,
     test_seconds: Annotated[
-        float, typer.Option(min=0.1, help="drop tests that take longer, and places whose tests together do")
+        float, typer.Option(min=0.1, help="drop slower tests, and tasks whose tests are slower in total")
     ] = REFERENCE_CPU_S,
     packages: Annotated[str | None, typer.Option(help="only check that the environment has these: numpy,attrs")] = None,
     max_workers: Annotated[int | None, typer.Option(min=1, help="jobs at once (one per CPU, up to 8)")] = None,
     debug: Debug = False,
 ) -> None:
-    """Make tasks of a project: functions to write, gaps to fill and bugs to repair, verified by its own tests.
+    """Mine tasks from a project: functions, fill-in-the-middle spans and bug repairs, verified by its own tests.
 
-    The tasks measure models. Training on them is experimental: it has shown no gain so far.
-    The same command continues a file that is not complete.
+    The tasks are for evaluation. Training on them is experimental: it has shown no gain so far.
+    The same command resumes an incomplete file.
     """
     with exit_on_error(debug):
         from haloforge.data.mining import Options, mine_project

@@ -24,7 +24,7 @@ app = typer.Typer(no_args_is_help=True)
 Name = Annotated[str, typer.Argument(help="family (see `haloforge models list`), or hub id, OWNER/NAME")]
 Version = Annotated[str | None, typer.Argument(help="version of the family (its default one)")]
 Gpu = Annotated[
-    list[str] | None, typer.Option(help="look at another machine: a GPU of it, as for `haloforge plan`; once for each")
+    list[str] | None, typer.Option(help="assume this GPU, written as for `haloforge plan`; may be repeated")
 ]
 
 

@@ -38,15 +38,15 @@ def plan(
     model: Model = None,
     prompts: Prompts = None,
     set_: Set = None,
-    gpu: Annotated[
-        list[str] | None, typer.Option(help=f"plan for another machine: a GPU of it, as {GPU_FORM}; once for each")
-    ] = None,
-    machines: Annotated[int, typer.Option(min=1, max=64, help="plan for a cluster of so many equal machines")] = 1,
+    gpu: Annotated[list[str] | None, typer.Option(help=f"assume this GPU, as {GPU_FORM}; may be repeated")] = None,
+    machines: Annotated[
+        int, typer.Option(min=1, max=64, help="plan for a cluster of this many identical machines")
+    ] = 1,
     cpus: Annotated[int | None, typer.Option(min=2, max=1024, help="CPUs of each machine (as many as here)")] = None,
     as_json: AsJson = False,
     debug: Debug = False,
 ) -> None:
-    """Show where a new RAFT run would work, how much memory each part takes, and what to change if it does not fit."""
+    """Show a new RAFT run's device placement, its memory use, and what to change if it does not fit."""
     flag_values = {"sft_checkpoint": checkpoint, "model.name": model, "prompts": prompts}
     with exit_on_error(debug):
         settings = collect_settings(flag_values, set_)

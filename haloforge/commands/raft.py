@@ -56,12 +56,12 @@ LearningRate = Annotated[
     float | None, typer.Option("--learning-rate", "--lr", help=f"learning rate ({DEFAULTS.training.learning_rate:g})")
 ]
 MaxNewTokens = Annotated[
-    int | None, typer.Option(help=f"most tokens of an answer ({DEFAULTS.generation.max_new_tokens})")
+    int | None, typer.Option(help=f"maximum tokens per answer ({DEFAULTS.generation.max_new_tokens})")
 ]
 BatchSize = Annotated[int | None, typer.Option(help=f"samples in a micro-batch ({DEFAULTS.training.batch_size})")]
 Fresh = Annotated[bool, typer.Option("--fresh", help="move the old run folder aside and start a new run")]
-Until = Annotated[str | None, typer.Option(metavar="HH:MM", help="be done by this time of day")]
-Hours = Annotated[float | None, typer.Option(help="be done within so many hours")]
+Until = Annotated[str | None, typer.Option(metavar="HH:MM", help="finish by this time of day")]
+Hours = Annotated[float | None, typer.Option(help="finish within this many hours")]
 
 # Flags that few people set. `--help` leaves them out, and docs/reference/cli.md has them.
 FormerTasks = Annotated[str | None, typer.Option("--prompts", hidden=True, help="another name of --tasks")]
@@ -211,9 +211,9 @@ def forecast(
     quiet: Quiet = False,
     debug: Debug = False,
 ) -> None:
-    """Try a RAFT run for some minutes: what can it learn from, how long is a cycle, and what would help?
+    """Sample for some minutes, to estimate a RAFT run's pass rates and time per cycle, and suggest changes.
 
-    Takes the config and --set keys of `raft train`. A run without references reuses the samples.
+    Takes the config and --set keys of `raft train`. A run without SFT epochs reuses the samples.
     """
     flag_values = {
         "sft_checkpoint": checkpoint,

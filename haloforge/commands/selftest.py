@@ -23,9 +23,9 @@ def run_test(
     verbose: Annotated[bool, typer.Option("--verbose", help="print what each step found, and tracebacks")] = False,
     report: Annotated[
         Path | None,
-        typer.Option(help="run the full test with a small public model in each placement, and write this page to send"),
+        typer.Option(help="run the full test with a small public model in each placement, and write a report here"),
     ] = None,
-    minutes: Annotated[float, typer.Option(min=0.1, help="time for --report; what is left then is not tried")] = 10,
+    minutes: Annotated[float, typer.Option(min=0.1, help="time limit for --report; later steps are skipped")] = 10,
 ) -> None:
     """Test this installation. Exits with 1 if a step fails."""
     if report:
@@ -43,7 +43,7 @@ def run_test(
 def write_report(
     model: Annotated[str | None, typer.Option(help="folder or hub id (a small public model)")] = None,
     output: Annotated[Path, typer.Option(help="the report")] = Path("machine-report.md"),
-    minutes: Annotated[float, typer.Option(min=0.1, help="time for all; what is left then is not tried")] = 10,
+    minutes: Annotated[float, typer.Option(min=0.1, help="time limit; later steps are skipped")] = 10,
 ) -> None:
     """Test haloforge on this machine and write a report. Exits with 1 if something does not work."""
     with exit_on_error(quiet=True):

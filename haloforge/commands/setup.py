@@ -16,8 +16,8 @@ def setup(
         typer.Argument(help="cpu: no GPU; cuda: NVIDIA's; rocm: AMD's"),
     ],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="only show what would be removed and installed")] = False,
-    no_gpu: Annotated[bool, typer.Option("--no-gpu", help="do not ask a GPU: an image is built, without one")] = False,
-    untested: Annotated[bool, typer.Option("--untested", help="rocm: accept a vLLM that was not tried")] = False,
+    no_gpu: Annotated[bool, typer.Option("--no-gpu", help="skip the GPU checks, as when building an image")] = False,
+    untested: Annotated[bool, typer.Option("--untested", help="rocm: accept an untested vLLM version")] = False,
 ) -> None:
     """Install the packages of a profile in their tested versions, then train and sample a tiny model with them."""
     with exit_on_error():

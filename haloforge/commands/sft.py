@@ -34,7 +34,7 @@ def train(
     learning_rate: LearningRate = None,
     resume: Annotated[str | None, typer.Option(help="checkpoint to continue from (the newest complete one)")] = None,
     hours: Annotated[
-        float | None, typer.Option(help="end after so many hours with a usable model; can be resumed")
+        float | None, typer.Option(help="stop after this many hours with a usable model; can be resumed")
     ] = None,
     set_: Set = None,
     fresh: Annotated[bool, typer.Option("--fresh", help="move the old output folder aside and start again")] = False,

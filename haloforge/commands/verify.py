@@ -214,7 +214,7 @@ def print_summary(stage: Stage, from_cache: int, rows: VerdictRows | None) -> No
         summary_parts.append(f"{from_cache} from the cache")
     summary_parts.append(f"{new_count} in {stage.seconds:.1f} s")
     if infra_errors := stage.statuses[INFRA_ERROR]:
-        summary_parts.append(f"{infra_errors} lost to faults of the verifiers (the same command tries them again)")
+        summary_parts.append(f"{infra_errors} lost to verifier errors (the same command tries them again)")
     lines.append(", ".join(summary_parts) + (f": {paths.format_path(rows.path)}" if rows else ""))
 
     if rows:

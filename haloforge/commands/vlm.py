@@ -106,7 +106,7 @@ def benchmark(
     quiet: Quiet = False,
     debug: Debug = False,
 ) -> None:
-    """Measure a model on questions about images, and what it guesses without seeing them."""
+    """Evaluate a model on questions about images, and on a baseline in which it does not see them."""
     with exit_on_error(debug, quiet):
         from pathlib import Path
 

@@ -60,10 +60,10 @@ class ModelBlock(Block):
     own."""
     chat_template_kwargs: dict[str, Any] = Field(default_factory=dict)
     """Variables for the model's chat template, in prompts and in fine-tuning: {enable_thinking: false} turns off the
-    reasoning of many models. A name that the template does not know does no harm; a warning says so."""
+    reasoning of many models. A variable that the template does not use is ignored, with a warning."""
     chat_template_date: datetime.date = TODAY
-    """What chat templates take for today, where they write it into prompts (Llama 3.2, GPT-OSS). The output folder
-    keeps it, so that a run has the same prompts on every day."""
+    """The date for chat templates that put today's date into prompts (Llama 3.2, GPT-OSS). It is stored in the output
+    folder, so that a resumed run has the same prompts."""
 
     @property
     def template_variables(self) -> dict[str, Any]:
@@ -83,21 +83,20 @@ ADAPTER_METHODS: tuple[Method, ...] = ("lora", "qlora", "dora")
 
 
 class LoraBlock(Block):
-    """For the methods lora, qlora and dora. Counts where no adapter exists yet; one that is continued has its own
-    shape."""
+    """For the methods lora, qlora and dora. Applies to a new adapter; an initial adapter keeps its own shape."""
 
     r: Positive = 16
     """Rank of the adapter."""
     alpha: Positive = 32
     """The adapter is scaled by alpha ÷ r."""
     dropout: Share = 0.05
-    """Share of the adapter's inputs that a training step leaves out."""
+    """Dropout probability on the adapter's inputs."""
     use_rslora: bool = False
     """Scales the adapter by alpha ÷ √r instead (rsLoRA), which suits high ranks."""
     target_modules: Literal["auto"] | tuple[str, ...] = "auto"
-    """Last names of the modules that get an adapter. auto: every linear layer of the language model but the output
-    head and what the engine cannot serve; of a mixture of experts only the attention. The choice is recorded in the run
-    folder."""
+    """Modules that get an adapter, such as [q_proj, v_proj]. auto: every linear layer of the language model, except the
+    output head and layers that the engine cannot serve; in a mixture of experts only the attention. The choice is
+    recorded in the run folder."""
 
 
 class QloraBlock(Block):
@@ -106,41 +105,41 @@ class QloraBlock(Block):
     bits: Literal[4, 8] = 4
     """Bits per weight in the base's linear layers. 8 is LLM.int8(): nearer to the engine's weights, and slower."""
     quant_type: Literal["nf4", "fp4"] = "nf4"
-    """With 4 bits: their type."""
+    """The 4-bit data type."""
     double_quant: bool = True
     """With 4 bits: quantises the scales too, which saves 0.4 bits a weight."""
 
 
 class SparseBlock(Block):
-    """For method sparse: only a part of the weights of the linear layers may move."""
+    """For method sparse: only a masked subset of the linear layers' weights is trained."""
 
     sparsity_ratio: ShareBelowOne = 0.5
-    """Share of these weights that stays as it was."""
+    """Fraction of these weights that is frozen."""
     mask_update_interval: Positive = 100
-    """Optimizer steps after which the choice is revised."""
+    """Optimizer steps between mask updates."""
     mask_update_fraction: ShareAboveZero = 0.3
-    """Share of the moving weights that is exchanged then."""
+    """Fraction of the trainable weights that a mask update replaces."""
     use_rigl: bool = True
-    """Revises the choice: the weights that moved least go back, and those with the largest gradients may move (RigL).
-    false: the choice of the first step stays."""
+    """Updates the mask as RigL does: the weights that changed least are reset and frozen, and those with the largest
+    gradients become trainable. false: the first step's mask is kept."""
 
 
 class OptimizerBlock(Block):
-    """What an update of RAFT and an SFT set alike."""
+    """Optimizer settings that RAFT and SFT share."""
 
     ranks: Positive = 1
-    """Processes on the trainer's node, with a GPU each, that share the samples of every step. The steps stay the same.
-    Only for adapters."""
+    """Data-parallel processes on the trainer's node, with one GPU each. The effective batch size stays the same. Only
+    for adapters."""
     shard: bool = False
-    """Each of the ranks holds only its share of the frozen base (PyTorch's FSDP2), for a model that does not fit one
-    GPU. Only for method lora."""
+    """Shards the frozen base model across the ranks (PyTorch's FSDP2), for a model that does not fit one GPU. Only for
+    method lora."""
     warmup_ratio: Share = 0.03
     """Share of the steps in which the learning rate warms up; at most a tenth of them. In RAFT only with one update a
     cycle: on-policy updates (`raft.prompts_per_update`) have `warmup_steps` instead."""
     weight_decay: NotNegative = 0.0
     """Weight decay of AdamW."""
     max_grad_norm: AboveZero = 1.0
-    """Longer gradients are scaled down to this norm."""
+    """Gradients are clipped to this norm."""
     dataloader_num_workers: Count = 0
     """Processes that prepare batches; 0: the trainer itself."""
     dataloader_pin_memory: bool = False
@@ -186,16 +185,17 @@ class ClusterBlock(Block):
 
 class WatchingBlock(Block):
     trackers: list[Literal["wandb", "mlflow"]] = Field(default_factory=list)
-    """Where settings and curves go too; each needs the extra of its name (docs/guides/monitoring.md#trackers)."""
+    """Experiment trackers that receive settings and metrics; each needs the pip extra of its name
+    (docs/guides/monitoring.md#trackers)."""
 
 
 class ReplayBlock(Block):
-    """Answers to ordinary tasks that training mixes in, against forgetting (docs/guides/training.md#replay)."""
+    """General-purpose examples that are mixed into training against forgetting (docs/guides/training.md#replay)."""
 
     file: str | None = None
-    """Rows as for SFT, at best the model's own verified answers; unset: nothing is replayed."""
+    """Rows as for SFT, ideally the model's own verified answers; unset: nothing is replayed."""
     share: ShareBelowOne = 0.2
-    """Share of the trained rows that are replayed ones."""
+    """Fraction of the training rows that come from the replay file."""
 
     @property
     def ratio(self) -> float:
@@ -207,10 +207,11 @@ class RootBlock(Block):
     """What every schema has at its top."""
 
     model: ModelBlock = ModelBlock()
-    """The base; a plain string means `model.name`."""
+    """The base model; a plain string means `model.name`."""
     method: Method = "lora"
-    """lora: an adapter on the frozen base. qlora: the same on a base in 4 bits, for less memory. dora: an adapter that
-    also learns the length of each weight vector. sparse: a part of the weights themselves. full: all weights."""
+    """lora: an adapter on the frozen base model. qlora: the same on a 4-bit base model, for less memory. dora: an
+    adapter that also learns each weight vector's magnitude. sparse: a masked subset of the weights. full: all
+    weights."""
     lora: LoraBlock = LoraBlock()
     qlora: QloraBlock = QloraBlock()
     sparse: SparseBlock = SparseBlock()

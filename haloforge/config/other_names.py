@@ -72,7 +72,7 @@ def translate_keys(known: Collection[str], source: str, values: Mapping[str, Any
             name, value = name
         if name in translated and translated[name] != value:
             other = spellings[name] if path == name else path
-            raise BadInput(f"{source}: {name} stands there twice, once as {other}; leave one of them out")
+            raise BadInput(f"{source}: {name} is set twice, once as {other}; leave one of them out")
         translated[name] = value
         spellings[name] = path
 

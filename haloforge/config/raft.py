@@ -36,58 +36,62 @@ MIN_REQUESTS = 64
 
 class RaftBlock(Block):
     num_cycles: Positive | None = None
-    """Passes over the tasks, those on references included; may grow when a run is resumed. Unset: until the deadline,
-    or five without a deadline or with a temperature schedule."""
+    """Passes over the tasks, including SFT epochs; may be raised when a run is resumed. Unset: until the deadline, or
+    five without a deadline or with a temperature schedule."""
     references: Literal["auto"] | bool = "auto"
-    """Up to three first cycles are SFT on the tasks' references, which is kept if validation shows that it helps
-    (docs/concepts/raft.md#references-first). auto: not from an adapter, in a demo, or if only the model thinks."""
+    """Starts with up to three SFT epochs on the tasks' reference solutions, which are kept if they help on the
+    validation set (docs/concepts/raft.md#references-first). auto: on, except with an initial adapter, in a demo, or if
+    the model writes reasoning traces and the solutions do not."""
     teacher_answers: str | None = None
-    """A file that `haloforge data answer` wrote. Its answers count as the references of their tasks."""
+    """A file that `haloforge data answer` wrote. Its answers are used as reference solutions."""
     samples_per_prompt: Positive = recipe.SAMPLES_PER_PROMPT
     """Completions sampled for each prompt in each cycle."""
     prompts_per_update: Positive | Literal["auto", "all"] = "auto"
-    """The model is trained and its weights are synced after the samples of so many prompts. all: once a cycle. auto: as
-    many prompts as give 128 samples, but at most a tenth of a cycle's and at least 16; on GPUs, enough to keep the
-    engines busy. Some runs then have one update a cycle (docs/guides/training.md#on-policy-updates)."""
+    """Prompts in a rollout batch; training and a weight sync follow each batch. all: one update per cycle. auto: enough
+    prompts for 128 samples, but at most a tenth of a cycle's and at least 16; on GPUs, enough to keep the engines busy.
+    In some runs auto means all (docs/guides/training.md#on-policy-updates)."""
     prompts_per_cycle: Positive | None = None
     """Spreads a large set of prompts over several cycles, in a random order; unset: each cycle has all of them."""
     min_prompts: Positive = recipe.MIN_PROMPTS
-    """Kept samples wait for later updates until they answer this many prompts, or the cycle ends."""
+    """Kept samples accumulate across updates, and are trained on once they cover this many prompts or the cycle
+    ends."""
     max_undos: Count = recipe.MAX_UNDOS
-    """How often the run goes back to its best checkpoint and halves the learning rate, after a clear loss on the
-    validation tasks or a collapse of the rewards. After that, a collapse stops the run."""
+    """Maximum number of rollbacks. After a significant regression on the validation set or a reward collapse, the run
+    rolls back to its best checkpoint and halves the learning rate. With none left, a collapse stops the run."""
     adaptive: bool = True
-    """The run adapts its training samples to what it sees (docs/concepts/raft.md#what-a-run-decides-by-itself)."""
+    """Lets the run adapt its sampling, such as by partial rollouts and by stopping after the first code block
+    (docs/concepts/raft.md#what-a-run-decides-by-itself)."""
     refine: bool = True
-    """After its first 640 samples, RAFT samples at temperature 1 and trains at `training.refining_rate`. A run from an
-    adapter has that rate at once. A temperature or learning rate that you changed stays."""
+    """After its first 640 samples, RAFT samples at temperature 1 and trains at `training.refining_rate`. A run with an
+    initial adapter uses that rate from its first step. A temperature or learning rate that you changed is kept."""
     dynamic_sampling: bool = False
-    """Dynamic sampling, from a prompt's second turn on: prompts that were always solved
-    rest, those that never were come back now and then, and their samples go to those that are solved sometimes. Off
-    because it measured no better at equal samples."""
+    """Samples prompts that were always or never solved less often, and gives their samples to prompts with mixed
+    results. Off because it was no better at an equal number of samples."""
     exploration_scale: ShareAboveZero | None = None
     """Exploration, from RAFT's second cycle on: training samples come from the adapter scaled by this factor, such as
     0.4 (docs/guides/training.md#exploration)."""
     prefill_from_reference: bool = False
-    """Answers to unsolved prompts begin like their reference (docs/guides/training.md#few-shot-context-and-prefill)."""
+    """Prefills answers to unsolved prompts with the first lines of the reference solution
+    (docs/guides/training.md#few-shot-context-and-prefill)."""
     objective: str = "raft"
     """raft: cross-entropy on the best samples. rloo, grpo: a policy gradient on all samples of the prompts whose
     rewards differ. A step then has the samples of `training.batch_size` prompts, at `training.refining_rate`
     (docs/concepts/objectives.md)."""
     clip_low: Share = 0.2
-    """With rloo and grpo: a token is made less likely only down to 1 − this times the sampler's probability."""
+    """With rloo and grpo: the importance ratio is clipped below at 1 − clip_low, as in PPO."""
     clip_high: NotNegative = 0.28
-    """With rloo and grpo: a token is made more likely only up to 1 + this times the sampler's probability."""
+    """With rloo and grpo: the importance ratio is clipped above at 1 + clip_high, as in DAPO."""
     clip_cap: Annotated[float, Field(gt=1, allow_inf_nan=False)] = 3.0
-    """With rloo and grpo: a token of a bad sample is left out above this multiple of the sampler's probability."""
+    """With rloo and grpo: the dual-clip bound. A token with a negative advantage gets no gradient above this importance
+    ratio."""
     reward_threshold: Annotated[float, Field(allow_inf_nan=False)] | None = None
     """A kept sample has at least this reward. Unset: 0.5 for built-in verifiers and partial credit, and no limit for
     your own class or function."""
     keep_top_percent: ShareAboveZero = recipe.KEPT_SHARE
-    """Share (0…1) of the eligible samples that is kept, best first: of each prompt's, at least one; with
-    `selection: global` of all."""
+    """Top fraction (0…1) of the eligible samples to train on. It applies per prompt and keeps at least one; with
+    `selection: global` it applies to all samples together."""
     max_kept_per_prompt: Positive = 4
-    """Distinct samples of one prompt that are kept at most; no limit with `selection: global`."""
+    """Maximum number of distinct samples kept per prompt; no limit with `selection: global`."""
     sample_weight: Literal["passed", "relative"] = "passed"
     """relative is another name of `objective: rloo`."""
     selection: Literal["per_prompt", "global", "uniform"] = "per_prompt"
@@ -96,16 +100,15 @@ class RaftBlock(Block):
     control_of: str | None = None
     """With `selection: uniform`: the run folder whose count of kept samples each cycle copies."""
     partial_credit: bool = False
-    """Trains also on samples that passed only some of their tests, ranked by that share, which must reach
-    reward_threshold. Not where the verifier gives all or nothing."""
+    """Also trains on samples that pass only some tests, ranked by the fraction passed, which must reach
+    reward_threshold. No effect if the verifier only reports pass or fail."""
     min_samples: Count = 0
     """If a cycle keeps fewer samples, other eligible ones are added up to this number. Samples that are not eligible
     are never trained on: with fewer eligible samples than this, all of them are kept, with a warning."""
     restart_each_cycle: bool = False
-    """Starts each cycle's adapter afresh from the start point (ReST-EM) instead of continuing the last one."""
+    """Trains each cycle from the weights that RAFT started with (ReST-EM), instead of from the previous cycle's."""
     lr_decay: ShareAboveZero = 1.0
-    """Learning rate of cycle N = learning_rate × lr_decay^(N−1), down to 1e-6. After cycles on references, N counts
-    from 1 again."""
+    """Learning rate of cycle N = learning_rate × lr_decay^(N−1), down to 1e-6. N restarts at 1 after the SFT epochs."""
 
     @model_validator(mode="after")
     def _control_needs_uniform(self) -> RaftBlock:
@@ -163,8 +166,8 @@ class RaftBlock(Block):
 
 class GenerationBlock(Block):
     max_new_tokens: Positive = 1024
-    """Longest completion in tokens; a truncated one is not kept. Unset, it is half of a context of fewer than 1280
-    tokens."""
+    """Maximum completion length in tokens; a truncated completion is not kept. If unset and the model's context is
+    under 1280 tokens, it is half of the context."""
     temperature: Temperature = recipe.TEMPERATURE
     """Sampling temperature of the training samples."""
     temperature_start: Temperature | None = None
@@ -172,26 +175,26 @@ class GenerationBlock(Block):
     temperature_end: Temperature | None = None
     """Temperature of the last cycle."""
     stop: list[Annotated[str, Field(min_length=1)]] = Field(default_factory=list)
-    """Texts that end an answer and belong to it, where the model goes on: ["\\n```\\n"] ends it with its first block of
-    code. In training such an answer gets the model's own end, so that it learns to end there. That text also
-    matches an opening fence that names no language."""
+    """Stop strings, which stay in the answer: ["\\n```\\n"] stops after the first code block, but also at an opening
+    fence without a language. Training appends the end-of-sequence token, so that the model learns to stop there."""
     stop_repetition: bool = True
-    """Ends an answer once its last 96 to 384 tokens are one stretch four times over. It is not trained on."""
+    """Stops a non-terminating completion once its last 96 to 384 tokens are one sequence repeated four times. It is not
+    trained on."""
     top_p: ShareAboveZero = 1.0
-    """Samples only from the most likely tokens that together have this probability; 1: from all tokens."""
+    """Nucleus sampling threshold; 1 turns it off."""
     batch_size: Positive | None = None
     """Prompts in flight; the engine works on this × samples_per_prompt requests at once. Unset: enough for 64
     requests and at least 8; on a GPU as many as its KV cache holds, up to 256 requests."""
     few_shot: str | None = None
-    """Few-shot context: a file that precedes each task while training samples are generated, and that training and
-    evaluation leave out. Questions with answers (JSONL, as for fine-tuning), or any text. A row's own
-    `few_shot` wins."""
+    """A file of few-shot context that precedes each prompt while training samples are generated, but not in training or
+    evaluation. Questions with answers (JSONL, as for SFT), or any text. A row's own `few_shot` overrides it."""
     few_shot_cycles: Positive | None = None
-    """Uses the few-shot context in so many first cycles only; unset: in all."""
+    """Uses the few-shot context only in the first N cycles; unset: in all."""
     system_prompt: str | None = None
     """System prompt in front of every prompt; unset: only what the chat template has of its own."""
     project_form: ProjectForm = "auto"
-    """How a project's gaps and bodies are asked (docs/reference/projects.md#how-a-model-is-asked)."""
+    """Prompt format for a project's fill-in-the-middle spans and function bodies
+    (docs/reference/projects.md#how-a-model-is-asked)."""
     tell_language: bool = False
     """Adds "Write the answer in C." to prompts that do not name the language in which they must be answered."""
     max_model_len: Positive | None = None
@@ -201,22 +204,22 @@ class GenerationBlock(Block):
     """Weights of the engine. auto: by the device (docs/reference/models.md#dtypes). A GPU takes no float32, and
     bfloat16 only from Ampere on."""
     engines: Positive | None = None
-    """Whole engines that share out the prompts. Unset: one on each GPU that is free, or without GPUs on each node that
-    can run one (docs/guides/cluster.md#several-engines)."""
+    """Data-parallel engine replicas. Unset: one on each free GPU, or without GPUs one on each node that can run it
+    (docs/guides/cluster.md#several-engines)."""
     tensor_parallel: Positive = 1
-    """GPUs of one node over which each engine spreads the model."""
+    """Tensor-parallel size of each engine, within one node."""
     threads: Positive | None = None
     """Threads of the engine on a CPU; unset: all CPUs of its node, at most 8, and one for a tiny model.
     On a GPU: CPUs that are kept free for its processes; unset: 3."""
     kv_cache_gib: AboveZero | None = None
-    """GiB for the engine's cache of keys and values. Unset: on a CPU enough for all requests in flight, at most a
+    """GiB for the engine's KV cache. Unset: on a CPU enough for all requests in flight, at most a
     quarter of the free memory; on a GPU what the engine's budget leaves."""
     max_num_batched_tokens: Positive | None = None
     """Tokens in one step of the engine; unset: 8192 on a GPU, on a CPU max_model_len, at least 4096."""
     attention_backend: str | None = None
-    """vLLM's attention, such as TRITON_ATTN; unset: that on Strix Halo, else vLLM's choice."""
+    """vLLM's attention backend; unset: TRITON_ATTN on Strix Halo, else vLLM's choice."""
     enforce_eager: bool | None = None
-    """Without graph capture and compilation; unset: on a CPU yes, on a GPU no."""
+    """Disables graph capture and compilation; unset: true on a CPU, false on a GPU."""
     safetensors_load_strategy: Literal["lazy", "eager", "prefetch"] | None = None
     """How the engine reads weight files; eager avoids memory-mapped files. Unset: vLLM's choice."""
 
@@ -245,27 +248,27 @@ class TrainingBlock(OptimizerBlock):
     """Learning rate of the first cycle; see raft.lr_decay. The methods sparse and full get a tenth of this default.
     Lower it if kinds of tasks that you do not train on get worse."""
     refining_rate: LearningRate | None = None
-    """Takes the place of learning_rate in RAFT after references, with rloo and grpo, and by `raft.refine`;
-    unset: a quarter of it."""
+    """The learning rate that replaces learning_rate after SFT epochs, with rloo and grpo, and once `raft.refine` takes
+    effect; unset: a quarter of learning_rate."""
     warmup_steps: Count = recipe.WARMUP_STEPS
-    """With on-policy updates: steps over which the learning rate of a new optimizer rises."""
+    """With on-policy updates: learning-rate warm-up steps of a new optimizer."""
     keep_optimizer: bool = True
-    """With on-policy updates: a cycle continues the optimizer of the one before."""
+    """With on-policy updates: keeps the optimizer state from one cycle to the next."""
     average_steps: Count = recipe.AVERAGE_STEPS
-    """With on-policy updates: the adapter that is measured and delivered is a running mean over about this many steps,
-    and fewer in a short run. 0: it is the last step's."""
+    """Weight averaging, with on-policy updates: a checkpoint is a running mean of the weights over about this many
+    steps, or fewer in a short run. 0: the last step's weights."""
     min_steps: Positive = 8
-    """Fewest optimizer steps in a cycle, of which each update has its share; reached by less accumulation, then smaller
-    batches, then more epochs."""
+    """Minimum optimizer steps per cycle, divided among its updates. It is reached by less gradient accumulation, then
+    smaller batches, then more epochs."""
     packing: Literal["auto"] | bool = "auto"
-    """Several samples in one row, without attention across them; auto: not on a CPU, where it costs time."""
+    """Sequence packing, without attention across samples; auto: off on a CPU, where it is slower."""
 
 
 class RaftLoraBlock(LoraBlock):
     __doc__ = LoraBlock.__doc__
 
     dropout: Share = recipe.DROPOUT
-    """Share of the adapter's inputs that a training step leaves out."""
+    """Dropout probability on the adapter's inputs."""
 
 
 class RaftHardwareBlock(HardwareBlock):
@@ -320,29 +323,30 @@ class VerifierBlock(Block):
 
 class EvaluationBlock(Block):
     prompts: str | dict[str, str] | None = None
-    """Test tasks: a file, or names with a file each. A set named `validation` selects the checkpoint; all others choose
-    nothing. Unset: shares of the run's tasks (docs/concepts/night.md#one-split)."""
+    """Held-out tasks: a file, or a mapping of set names to files. A set named `validation` selects the checkpoint; all
+    others are test sets, which are only reported. Unset: both are split off the run's tasks
+    (docs/concepts/night.md#one-split)."""
     holdout: ShareBelowOne | None = None
     """Share of the run's tasks that becomes the test set, if none is named; unset: a tenth, at most 400."""
     validation_share: ShareBelowOne | None = None
     """Share of the run's tasks that becomes the validation set, if none is named; unset: a fifth, at most 400, and none
-    of fewer than 50 tasks. 0: the last checkpoint is delivered, and references are not tried."""
+    if there are fewer than 50 tasks. 0: the last checkpoint is selected, and there are no SFT epochs."""
     samples: Count | None = None
     """Samples per held-out prompt at T = 1.0, for pass@1; 0: only the greedy answer, which takes the least time.
     Unset: 4 if the run has no deadline, and the answers are at most 256 and 5% of a cycle's samples; else 0."""
     every: Positive | None = None
-    """Measures the test sets after every N-th cycle and after the last. Unset: after each of a fixed number of cycles,
-    as far as time allows. The start point and the selected model are always measured."""
+    """Evaluates on the test sets after every N-th cycle and after the last. Unset: after each cycle, if their number is
+    fixed and time allows. The starting model and the selected checkpoint are always evaluated."""
     base_temperatures: tuple[NotNegative, ...] = ()
-    """Temperatures at which the start point is measured as well, before cycle 1."""
+    """Additional temperatures at which the starting model is evaluated."""
 
 
 class RaftEarlyStoppingBlock(Block):
     enabled: bool = False
-    """Ends the run when the greedy rate on the validation tasks has stopped rising. They are then also answered after
-    each cycle, or as `evaluation.every` says."""
+    """Ends the run when the greedy score on the validation set reaches a plateau. Validation then also runs after each
+    cycle, or as `evaluation.every` says."""
     patience: Positive = 3
-    """Measured cycles without a new best before the run ends."""
+    """Validated cycles without a new best before the run ends."""
     min_delta: Share = 0.01
     """A new best must be better than the last one by at least this much."""
 
@@ -353,13 +357,13 @@ class VerifiersBlock(Block):
     count: Positive | None = None
     """Verifier actors; unset: one per CPU of every node with the tools, less those kept free for an engine on a GPU."""
     max_infra_errors: Share = 0.1
-    """Share of a cycle's verdicts that may be lost to faults on haloforge's side before the run stops."""
+    """Share of a cycle's verdicts that may be lost to infrastructure errors before the run stops."""
     cache: bool = True
     """Uses the verdict cache that all commands of this machine share (docs/reference/verifiers.md#the-cache)."""
 
 
 class LimitsBlock(Block):
-    """Limits of what is verified."""
+    """Resource limits for the programs that are verified."""
 
     cpu_s: AboveZero = CPU_S
     """CPU seconds per case, or for all tests in code together, if the prompt sets no limit."""
@@ -382,15 +386,15 @@ class RaftConfig(RootBlock):
     """Settings of `haloforge raft train`, the same program as `python -m haloforge.raft`."""
 
     model: RaftModelBlock = RaftModelBlock()
-    """The base; a plain string means `model.name`."""
+    """The base model; a plain string means `model.name`."""
     sft_checkpoint: str | None = None
-    """Where to start: a model, or an adapter whose base is read from its config; a folder or a hub id."""
+    """The starting model, or an initial adapter whose config names its base model; a folder or a hub id."""
     prompts: str | None = None
     """JSONL with a prompt per line, or `builtin:practice/prompts.jsonl`."""
     output_dir: str = "models/raft"
     """The run folder: relative to the working directory, in a submitted job to HALOFORGE_HOME."""
     seed: Seed = 0
-    """Root of every sample's seed, of the order of training and of selection."""
+    """Random seed for sampling, selection and the order of training."""
     lora: RaftLoraBlock = RaftLoraBlock()
     raft: RaftBlock = RaftBlock()
     generation: GenerationBlock = GenerationBlock()
@@ -403,7 +407,7 @@ class RaftConfig(RootBlock):
     limits: LimitsBlock = LimitsBlock()
     train_on_evaluation_data: bool = False
     """Accepts prompts that `haloforge data prepare` has marked as being for evaluation only, and trains
-    also on those that say nearly the same as held-out ones."""
+    also on near-duplicates of held-out prompts."""
     allow_weak: bool = False
     """Runs also without the full sandbox; every verdict then names the weaker level."""
 

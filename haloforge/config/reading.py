@@ -173,7 +173,7 @@ def read_layer(file: Path) -> ConfigLayer:
     for name, block in (document or {}).items():
         for key, value in flatten({name: block}).items():
             if key in values and values[key] != value:
-                raise BadInput(f"{file}: {key} stands there twice, in its block and with dots; leave one of them out")
+                raise BadInput(f"{file}: {key} is set twice, in its block and with dots; leave one of them out")
             values[key] = value
     return ConfigLayer(str(file), _resolve_beside(file.parent, values))
 

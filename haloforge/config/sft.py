@@ -25,11 +25,11 @@ class DataBlock(Block):
     train_file: str | None = None
     """File with a conversation, a question with its answer, or a text per row."""
     train_on: Literal["all", "last"] = "all"
-    """Answers of a conversation that are learnt: all, or only the last one."""
+    """Assistant turns that the loss covers: all, or only the last one."""
     validation_split: ShareBelowOne = 0.05
     """Share of the prompts held out to measure eval_loss."""
     max_seq_length: Positive = 2048
-    """Tokens; a longer row is left out and counted, never cut."""
+    """Maximum row length in tokens; longer rows are dropped and counted, never truncated."""
 
 
 class SftTrainingBlock(OptimizerBlock):
@@ -38,9 +38,9 @@ class SftTrainingBlock(OptimizerBlock):
     batch_size: Positive = 2
     """Rows per forward pass. On a GPU a pass takes as many of a step's rows as fit its memory."""
     gradient_accumulation_steps: Positive = 16
-    """Forward passes per optimizer step, which so sees batch size × this many rows."""
+    """Forward passes per optimizer step; the effective batch size is batch_size × this."""
     learning_rate: LearningRate = 2e-4
-    """Highest learning rate, after warm-up; then it falls along a cosine."""
+    """Peak learning rate, with warm-up and cosine decay."""
     deadline_decay: bool = False
     """With `--hours`: the learning rate falls to 0 in the last half of that time, even if steps are left."""
     eval_steps: Positive | None = None
@@ -48,9 +48,9 @@ class SftTrainingBlock(OptimizerBlock):
     save_steps: Positive | None = None
     """Optimizer steps from one checkpoint to the next; unset: once per epoch. A new best is saved besides."""
     save_total_limit: Positive | None = 3
-    """Newest checkpoints that are kept, and the best one besides; null: all."""
+    """Number of recent checkpoints to keep, in addition to the best one; null: all."""
     logging_steps: Positive = 10
-    """Optimizer steps per row of train_loss, which is their mean; the first step and each checkpoint also end one."""
+    """Logs the mean train_loss every N optimizer steps, and also at the first step and at each checkpoint."""
     quantize: Literal["q4_0"] | None = None
     """Quantisation-aware training, for method lora (docs/guides/export.md#quantisation-aware-training).
     lora.dropout has no effect."""
@@ -60,16 +60,17 @@ class SftEarlyStoppingBlock(Block):
     enabled: bool = True
     """Ends the training where eval_loss has stopped falling; without validation rows it has no effect."""
     patience: Positive = 3
-    """Measurements without progress before the training ends."""
+    """Evaluations without an improvement before the training ends."""
     min_delta: NotNegative = 0.01
-    """Progress is an eval_loss that is lower than at the last progress by at least this much."""
+    """The smallest decrease of eval_loss that counts as an improvement."""
 
 
 class SftGenerationBlock(Block):
     system_prompt: str | None = None
     """System prompt in front of every prompt; unset: only what the chat template has of its own."""
     project_form: ProjectForm = "auto"
-    """How a project's gaps and bodies are asked (docs/reference/projects.md#how-a-model-is-asked)."""
+    """Prompt format for a project's fill-in-the-middle spans and function bodies
+    (docs/reference/projects.md#how-a-model-is-asked)."""
 
 
 class SftPlacementBlock(Block):
@@ -91,7 +92,7 @@ class SftConfig(RootBlock):
     hardware: HardwareBlock = HardwareBlock()
     placement: SftPlacementBlock = SftPlacementBlock()  # type: ignore[assignment]
     seed: Seed = 0
-    """Root of the split, of the order of the rows and of a new adapter's weights."""
+    """Random seed for the split, the order of the rows and a new adapter's weights."""
     train_on_evaluation_data: bool = False
     """Accepts rows that `haloforge data prepare` has marked as being for evaluation only."""
 

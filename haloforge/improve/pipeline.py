@@ -209,7 +209,7 @@ class Pipeline:
             reason = "no answer passed" if forecast.never else "every answer passed"
             raise RunStopped(
                 f"this will not work with this model, because {reason} on the {forecast.tried} tasks that were tried. "
-                f"What would: {'; '.join(forecast.advice())}"
+                f"What to try: {'; '.join(forecast.advice())}"
             )
 
         needed_s = self._least_share * forecast.cycle_s

@@ -97,7 +97,7 @@ def require_time(speed: Speed, tasks: int, spent_s: float, left_s: float) -> Non
     if needed_s > spent_s + left_s:
         raise RunStopped(
             f"this will not work in {format_duration(spent_s + left_s)}: a task takes {speed.task_s:.1f} s here, so "
-            f"even the smallest measurements would leave less than half of the time for learning. Repeat the command "
+            f"even the smallest evaluations would leave less than half of the time for training. Repeat the command "
             f"with --hours {math.ceil(1.1 * needed_s / 360) / 10:g} or more, or take a smaller --model"
         )
 

@@ -71,12 +71,12 @@ def summarise(
         sentences += [describe_doubt(before, after), describe_file(folder.export)]
         sentences.append(describe_use(folder.export, before) + describe_prompt(folder))
     elif choice.harms:
-        sentences.append("No model was better without harm, so keep using the model as it was; nothing is exported.")
+        sentences.append("No model gained without a regression, so keep using the starting model; nothing is exported.")
     else:
         subject = "In validation no cycle" if reported == Measurement.RAFT else "No cycle"
         measured = "That is the last cycle. " if reported == Measurement.RAFT and after else ""
         advice = f"so keep using that; nothing is exported: haloforge ui {shlex.quote(str(folder.run))}"
-        sentences.append(f"{measured}{subject} was better than the model as it was, {advice}")
+        sentences.append(f"{measured}{subject} was better than the starting model, {advice}")
     return "\n".join([verdict, "", *format_table(results, trained_kinds), "", *filter(None, sentences)])
 
 
@@ -102,26 +102,26 @@ def format_table(results: Mapping[Measurement, Result], trained: Collection[str]
 def describe_harms(choice: Choice) -> str:
     scaled = f", so the adapter is scaled to {choice.percent}%" if choice.percent < 100 else ""
     losses = ", ".join(choice.harms.values())
-    return f"Training cost ordinary validation tasks ({losses}){scaled}." if losses else ""
+    return f"Training caused a regression on general coding tasks ({losses}){scaled}." if losses else ""
 
 
 def describe_training(folder: ImproveFolder, choice: Choice) -> str:
     """Say whether the model has learned from references."""
     if choice.stage == folder.sft.name:
-        return "The model was fine-tuned on the tasks' references, and RAFT added nothing."
+        return "The model was fine-tuned on reference solutions, and RAFT added nothing."
     if folder.raft_settings.exists():
-        return "The model was fine-tuned on the tasks' references before RAFT."
+        return "The model was fine-tuned on reference solutions before RAFT."
     return f"{describe_references(RunFolder.read(folder.run).statistics).capitalize()}." if folder.list_cycles() else ""
 
 
 def describe_ordinary_code(before: Result, after: Result) -> str:
     solved_before = count_solved(before)
     solved_after = count_solved(after)
-    name = "HumanEval tasks" if before["benchmark"] == "humaneval" else "built-in tasks (HumanEval was out of reach)"
+    name = "HumanEval tasks" if before["benchmark"] == "humaneval" else "built-in tasks (HumanEval was unavailable)"
     counts = f"{solved_before} → {solved_after} of {len(before['problems'])} {name}."
     if solved_before - solved_after >= NOTICEABLE_LOSS:
-        return f"Warning: the model got worse at ordinary code, {counts}"
-    return f"Ordinary code: {counts} So few tasks can miss a loss of ten points."
+        return f"Warning: the model got worse at general coding, {counts}"
+    return f"General coding: {counts} So few tasks can miss a regression of ten points."
 
 
 def describe_file(export: Path) -> str:

@@ -78,8 +78,8 @@ class TaskMaker:
         if min(n_train, n_held_out) < MIN_TASKS or (folder.validation.exists() and not count_rows(folder.validation)):
             offer = offer_sets(languages_of(read_prompts(self._tasks)))
             raise BadInput(
-                f"{self.source} gives {n_train} tasks to train on and {n_held_out} unlike ones to measure with; each "
-                f"side needs {MIN_TASKS}, and validation some more. {offer}"
+                f"{self.source} gives {n_train} tasks to train on and {n_held_out} unrelated ones to evaluate on; "
+                f"each set needs {MIN_TASKS}, and validation some more. {offer}"
             )
 
     def _collect_and_plan(self) -> Plan:
@@ -98,8 +98,10 @@ class TaskMaker:
             self._mine_for_a_while(max(count, min(learnable, defaults.choose_mining_size(self.duration_s)[0])))
 
         plan = planning.make_plan(speed, count_rows(self._tasks), *self._divide_time())
-        sizes = f"{plan.held_out} held-out, {plan.validation} validation and {plan.ordinary_reported} ordinary tasks"
-        show("", f"A task takes {speed.task_s:.1f} s here, so the measurements get about {sizes}.")
+        sizes = (
+            f"{plan.held_out} held-out, {plan.validation} validation and {plan.ordinary_reported} general coding tasks"
+        )
+        show("", f"A task takes {speed.task_s:.1f} s here, so the evaluations use about {sizes}.")
         return plan
 
     def _check_run(self) -> None:

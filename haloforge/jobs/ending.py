@@ -38,7 +38,7 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
     if log_file.is_file() and (restarts := log_file.read_bytes().count(RESTART_NOTICE.encode())):
         lines.append(f"restarts after a failure: {restarts}; their causes are in {log_file}")
     if rollbacks := statistics["rollbacks"]:
-        lines.append(f"went back to the best checkpoint: {len(rollbacks)}×, last because {rollbacks[-1]['reason']}")
+        lines.append(f"rolled back to the best checkpoint: {len(rollbacks)}×, last because {rollbacks[-1]['reason']}")
 
     # The model, and the commands to go on with.
     lines += _describe_model(run)
@@ -98,7 +98,8 @@ def _describe_model(run: RunFolder) -> Iterator[str]:
     if best is not None and any(trained_flags):
         is_adapter = (model / "adapter_config.json").exists()
         adapter = f", a LoRA adapter of {name_model(Path(statistics['run']['base']))}" if is_adapter else ""
-        yield f"model: {model} (best cycle: {report.name_best(statistics) if best else '0, the start point'}{adapter})"
+        best_name = report.name_best(statistics) if best else "0, the starting model"
+        yield f"model: {model} (best cycle: {best_name}{adapter})"
         yield report.describe_references(statistics)
         proofs = (entry["swap"]["proof"] or {} for entry in statistics["cycles"] if "swap" in entry)
         if not (is_adapter and any(proof.get("decided_by", "").startswith("merged") for proof in proofs)):

@@ -102,7 +102,7 @@ def run_job(
         log_to_file(folder.path / LOG_FILE),
         ExitStack() as exit_stack,
     ):
-        exit_stack.callback(lambda: pinned.write(f"ended, as the last lines say · {format_rates(folder)}"))
+        exit_stack.callback(lambda: pinned.write(f"ended, see the last lines · {format_rates(folder)}"))
         log.info("run folder: %s", folder.path)
         log.info("live page: %s", format_command("haloforge", "ui", folder.path))
         _require_same_run(folder, config, prepared)
@@ -142,9 +142,9 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
 
     show(
         "dry run: nothing was started, and everything but the cluster was checked",
-        f"start point: {prepared.start.adapter_dir or prepared.start.base_name}",
+        f"starting model: {prepared.start.adapter_dir or prepared.start.base_name}",
         f"prompts: {len(prepared.training)} to train on; held out: {held_out}; to validate: {len(prepared.validation)}",
-        f"references to try first: {len(prepared.references.texts) if prepared.references else 'none'}",
+        f"reference solutions for SFT: {len(prepared.references.texts) if prepared.references else 'none'}",
         f"samples per cycle: {samples}; cycles: {cycles}; verifier: {config.verifier.type}",
         *_describe_recipe(config, len(prepared.training)),
         f"run folder: {prepared.output}{resumes}",
@@ -164,13 +164,16 @@ def _describe_recipe(config: RaftConfig, prompts: int) -> list[str]:
     lines = [
         f"recipe: {step} samples a step at a learning rate of {training.learning_rate:g} ({config.method}), dropout "
         f"{config.lora.dropout:g}, temperature {config.generation.temperature_at(1, 1):g}, "
-        f"{raft.keep_top_percent:.0%} of the distinct right answers kept",
+        f"{raft.keep_top_percent:.0%} of the distinct correct answers kept",
         f"optimizer steps per cycle: about {steps}, if one answer per prompt is kept on average",
     ]
     if raft.objective_name != "raft":
         lines = [f"objective: {raft.objective_name}, on the samples of {step} prompts a step"]
     elif raft.refines:
-        lines.append(f"after {recipe.FIRST_SAMPLES} samples, raft.refine changes a default rate and temperature")
+        lines.append(
+            f"after {recipe.FIRST_SAMPLES} samples, raft.refine lowers the default learning rate and raises the "
+            "default temperature"
+        )
     return lines
 
 

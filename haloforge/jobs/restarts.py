@@ -99,7 +99,7 @@ class FailureCount:
         self._work = measure_results(self._folder)
         self._count = self._count + 1 if self._work == previous_work else 1
         if self._count == MAX_FAILURES:
-            raise errors.RunStopped(f"the run ended {self._count} times at the same work, and is given up: {cause}")
+            raise errors.RunStopped(f"the run failed {self._count} times without progress, and is given up: {cause}")
         log.warning("%s: %s", RESTART_NOTICE, cause)
         time.sleep(CLEANUP_S)
 

@@ -279,7 +279,7 @@ def _show_result(folder: SftFolder) -> None:
             log.warning("the training did not lower eval_loss: check the data and training.learning_rate")
     if folder.is_cut_short:
         show(
-            f"cut short: the deadline came after step {result['optimizer_steps']}; the same command goes on from there"
+            f"cut short: the deadline came after step {result['optimizer_steps']}; the same command resumes from there"
         )
 
     options = "--checkpoint", folder.final_model, "--output", "models/raft-sft", "--tasks", "FILE"

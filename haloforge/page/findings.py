@@ -34,7 +34,7 @@ class Side(NamedTuple):
     samples: SampleIndex
     checkpoint: Checkpoint
     words: str
-    """The side's label in a sentence, such as "at the start"."""
+    """The side's label in a sentence, such as "before training"."""
 
     def find_greedy(self) -> dict[tuple[str, int], int]:
         entry = find_checkpoint_entry(self.statistics, self.checkpoint)
@@ -100,7 +100,7 @@ def compare_sides(first: Side, second: Side, sets: Collection[str] = ()) -> Find
         figures = f"{scores_after.mean():.0%} of {tasks} are solved {second.words}, {scores_before.mean():.0%}"
     reason = (
         f"{figures} {first.words}; "
-        f"{len(won)} won and {len(lost)} lost {'is more than' if gain.is_significant else 'may be'} chance "
+        f"{len(won)} won and {len(lost)} lost is {'significant' if gain.is_significant else 'not significant'} "
         f"({p_value}{group_note})."
     )
     return Finding(word, reason, (first.words, second.words), won, lost, len(pairs))

@@ -76,11 +76,11 @@ def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | 
     if start is None:
         return Finding(TOO_EARLY, "nothing has been measured yet.")
     if statistics["best_cycle"] == 0:
-        return Finding(NO_GAIN, f"final_model is the start point. {_describe_validation(statistics)}".strip())
+        return Finding(NO_GAIN, f"final_model is the starting model. {_describe_validation(statistics)}".strip())
     if not start.get("eval"):
         return Finding(NOT_MEASURED, "this run holds no tasks out (evaluation.holdout, evaluation.prompts).")
     if not best.cycle:
-        return Finding(TOO_EARLY, "only the start has been measured so far.")
+        return Finding(TOO_EARLY, "only the starting model has been measured so far.")
     if "eval" not in find_test_figures(statistics, best):
         reason = f"the selected model is tested when the run ends. {_describe_validation(statistics)}"
         return Finding(TOO_EARLY, reason.strip())
@@ -96,13 +96,15 @@ def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | 
     else:
         sets = []
 
-    before = Side(statistics, samples, Checkpoint(0), "at the start")
+    before = Side(statistics, samples, Checkpoint(0), "before training")
     after = Side(statistics, samples, best, best.moment)
     finding = compare_sides(before, after, sets)
 
     counts_selecting_set = selecting_set and (not sets or selecting_set in sets)
     if finding.sides and counts_selecting_set:
-        return replace(finding, reason=f"{finding.reason} These tasks selected the model, so the figure flatters.")
+        return replace(
+            finding, reason=f"{finding.reason} These tasks selected the checkpoint, so the score is optimistic."
+        )
     return finding
 
 
@@ -153,7 +155,7 @@ def _list_notes(statistics: Statistics) -> Iterator[str]:
     rollbacks = len(statistics["rollbacks"])
     if rollbacks:
         how_often = "once" if rollbacks == 1 else f"{rollbacks} times"
-        yield f"The run went back to its best checkpoint {how_often}."
+        yield f"The run rolled back to its best checkpoint {how_often}."
 
     trained_on_references = any("references" in entry for entry in statistics["cycles"])
     if trained_on_references and statistics["best_cycle"] is not None:

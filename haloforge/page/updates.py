@@ -73,7 +73,7 @@ def _collect_news(run: WatchedRun, browser_state: Known) -> dict[str, Any]:
 def _compare_runs(other: WatchedRun, run: WatchedRun) -> Finding:
     other_checkpoint, run_checkpoint, moment = choose_comparable(other.statistics, run.statistics)
     if not (other_checkpoint.cycle or run_checkpoint.cycle):
-        return Finding(TOO_EARLY, "no cycle after the start is measured in both runs.")
+        return Finding(TOO_EARLY, "no trained cycle is evaluated in both runs.")
     return compare_sides(
         Side(other.statistics, other.samples, other_checkpoint, f"by {other.name}"),
         Side(run.statistics, run.samples, run_checkpoint, f"by {run.name} {moment}"),

@@ -51,9 +51,9 @@ def test_a_number_in_yaml_1_2_form_is_a_number(tmp_path):
         pytest.param("a: " + "[" * 2000, "nested too deeply", id="deep"),
         ("raft: {control_of: runs/x}", "selection: uniform"),
         ("seed: 1\nraft: {num_cycles: 2}\nseed: 3\n", "key 'seed' is there twice, in lines 1 and 3"),
-        ("lora: {r: 4}\nlora.r: 8", "lora.r stands there twice"),
-        ("lora: {lora_alpha: 4, alpha: 8}", "lora.alpha stands there twice, once as lora.lora_alpha"),
-        ("lora: {alpha: 8, lora_alpha: 4}", "lora.alpha stands there twice, once as lora.lora_alpha"),
+        ("lora: {r: 4}\nlora.r: 8", "lora.r is set twice"),
+        ("lora: {lora_alpha: 4, alpha: 8}", "lora.alpha is set twice, once as lora.lora_alpha"),
+        ("lora: {alpha: 8, lora_alpha: 4}", "lora.alpha is set twice, once as lora.lora_alpha"),
         ("evaluation: {base_temperatures: [-1]}", "greater than or equal to 0"),
     ],
 )

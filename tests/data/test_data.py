@@ -265,7 +265,7 @@ def test_a_run_leaves_out_what_is_like_a_held_out_task(caplog):
         "what all tasks have in common says nothing"
     )
     assert "1 of 20 prompts are not trained on" in caplog.text
-    with pytest.raises(BadInput, match="every prompt is like a held-out one"):
+    with pytest.raises(BadInput, match="every prompt is a near-duplicate of a held-out one"):
         drop_leaks({"x": Task("x", measured.upper())}, {"a": {"m": Task("m", measured)}})
 
 

@@ -253,7 +253,7 @@ def test_a_model_that_ties_is_exported_only_if_the_runs_validation_chose_it(fake
 
 
 @pytest.mark.parametrize(
-    ("outcome", "words"), [("kept", "was trained on the tasks' references"), ("dropped", "are not in the model")]
+    ("outcome", "words"), [("kept", "was fine-tuned on reference solutions"), ("dropped", "tried and discarded")]
 )
 def test_one_job_tries_the_references_and_only_validation_tasks_judge_them(fake, outcome, words):
     write_tasks(fake.tasks, 40, reference="int main() {}")
@@ -283,9 +283,9 @@ def begin_as_released(fake):
 @pytest.mark.parametrize(
     ("validation", "best", "start", "exported", "words"),
     [
-        (3, 2, "sft", "run", "9 now .*references before RAFT"),
+        (3, 2, "sft", "run", "9 now .*reference solutions before RAFT"),
         (3, 0, "sft", "sft", "6 now .*and RAFT added nothing"),
-        (0, 2, "model", "run", "9 now .*trained on no references"),
+        (0, 2, "model", "run", "9 now .*did not train on reference solutions"),
         (1, 0, "sft", None, "nothing is exported"),
     ],
 )
@@ -383,7 +383,7 @@ def test_a_loss_of_ordinary_code_is_named_also_without_humaneval(fake):
     fake.fails = "humaneval"
     fake.solved |= {"ordinary-before": 7, "ordinary-after": 4}
     summary = fake.improve()
-    assert "Warning: the model got worse at ordinary code, 7 → 4 of 10 built-in tasks (HumanEval was out" in summary
+    assert "Warning: the model got worse at general coding, 7 → 4 of 10 built-in tasks (HumanEval was unav" in summary
     assert fake.lines["ordinary-after"]["--prompts"] == "builtin:functions/heldout.jsonl"
 
 
@@ -434,7 +434,9 @@ def test_bad_input_is_named_before_a_model_is_loaded_and_can_be_corrected(fake, 
         with pytest.raises(BadInput, match="the export needs"):
             fake.improve()
     write_tasks(fake.tasks, 8, "go")
-    with pytest.raises(BadInput, match=r"6 tasks to train on and 2 unlike ones.*data prepare --dataset codeforces_go"):
+    with pytest.raises(
+        BadInput, match=r"6 tasks to train on and 2 unrelated ones.*data prepare --dataset codeforces_go"
+    ):
         fake.improve()
     assert fake.typed == ["data"]
     write_tasks(fake.tasks, 40)
@@ -550,7 +552,7 @@ def test_the_run_replays_the_models_own_right_answers_to_tasks_that_choose_and_r
     [
         ({"run": 7}, "run", "^2 of 10 held-out tasks before, 9 now"),
         ({"run": 3, "run-75": 8}, "run-75", r"8 now .* \(8 → 3 of 10\), so the adapter is scaled to 75%"),
-        ({"run": 3, "run-75": 6, "run-50": 8}, None, "No model was better without harm, so keep using the model as"),
+        ({"run": 3, "run-75": 6, "run-50": 8}, None, "No model gained without a regression, so keep using the"),
     ],
 )
 def test_ordinary_code_counts_in_choosing_the_scale(fake, solved, exported, words):
@@ -625,8 +627,8 @@ def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch)
     assert re.search("before +few-shot +trained" if plan["has_few_shot"] else "before +trained", summary)
     # Whether so small a model loses ordinary code depends on the machine's rounding. Either ending must be true.
     files = [*(tmp_path / "home/improved/lists").glob("export/*.gguf")]
-    if "No model was better without harm" in summary:
-        assert ("Training cost ordinary" in summary, files) == (True, [])
+    if "No model gained without a regression" in summary:
+        assert ("Training caused a regression" in summary, files) == (True, [])
     else:
         assert re.search("In llama.cpp the .* ollama run lists$", summary, re.S)
         assert len(files) == 1

@@ -38,9 +38,13 @@ JOB = Launch("/my tasks", "10.0.0.1:6379", is_uploaded=True)
     ("run", "first", "cause"),
     [
         ({"solved": ((), range(12))}, "Better: 100% of 12 held-out tasks", None),
-        ({"solved": ((), range(5))}, "Too few tasks to tell: ", "12 held-out tasks can show only a gain of 50 points"),
+        (
+            {"solved": ((), range(5))},
+            "Too few tasks to tell: ",
+            "12 held-out tasks can detect only a gain of 50 points",
+        ),
         ({"solved": ((), ()), "held_out": 60}, "No clear change: ", "most tasks are too easy"),
-        ({"solved": ((), ()), "held_out": 0}, "Not measured: ", "0 held-out tasks can show no gain; about 100"),
+        ({"solved": ((), ()), "held_out": 0}, "Not measured: ", "0 held-out tasks can detect no gain; a gain of 10"),
     ],
 )
 def test_a_run_ends_with_its_sentence_and_the_cause_of_no_gain(tmp_path, run, first, cause):
@@ -49,7 +53,7 @@ def test_a_run_ends_with_its_sentence_and_the_cause_of_no_gain(tmp_path, run, fi
     assert lines[1].startswith(f"likely cause: {cause}") if cause else "likely cause" not in lines[1]
     assert len(lines) <= 12
     named = {line.partition(":")[0] for line in lines}
-    assert named >= {"model", "the run trained on no references", "use", "export", "two more cycles"}
+    assert named >= {"model", "the run did not train on reference solutions", "use", "export", "two more cycles"}
 
 
 def test_a_run_that_healed_itself_says_how_often(tmp_path, monkeypatch):
@@ -93,7 +97,7 @@ def test_a_cycle_that_the_deadline_ended_is_explained_by_its_updates(tmp_path, s
     update = {"prompts": {"a": 4, "b": 4}, "solved": solved, "left_out": left_out, "report": {"optimizer_steps": 3}}
     run = write_run(tmp_path, DROPPED, {}, updates=[update] * 2)
     said = advice.explain_no_gain(run, is_worse=False)
-    assert (said.startswith(cause), "go on" in said) == (True, True)
+    assert (said.startswith(cause), "continue" in said) == (True, True)
 
 
 def test_a_run_that_ends_after_dropping_its_references_says_so_and_can_go_on(tmp_path):
@@ -102,8 +106,8 @@ def test_a_run_that_ends_after_dropping_its_references_says_so_and_can_go_on(tmp
     run.statistics["run"]["base"] = str(tmp_path)
     run.write_config({"early_stopping": {"enabled": True}})
     first, cause, *_, more, _, _ = format_ending(run, Launch())
-    assert first == "No gain: final_model is the start point."
-    assert cause.startswith("likely cause: the references have not helped")
+    assert first == "No gain: final_model is the starting model."
+    assert cause.startswith("likely cause: SFT has not improved")
     assert more.endswith("--cycles 3 --set early_stopping.enabled=false")
 
 
@@ -182,9 +186,9 @@ def test_tasks_that_can_teach_or_show_nothing_are_named_before_the_start(tmp_pat
     assert caplog.text.count("the model can learn to compile and solve nothing") == 2
     check(tmp_path, parsed, built, held_out=1)
     assert "1 of 2 tasks, such as 'p'" in caplog.text
-    assert "1 held-out task can show no gain; about 100 would" in caplog.text
+    assert "1 held-out task can detect no gain; a gain of 10 points needs about 100" in caplog.text
     check(tmp_path, built, validation=12)
-    assert "12 validation tasks are too few to decide which checkpoint is best" in caplog.text
+    assert "12 validation tasks are too few to select the best checkpoint" in caplog.text
     check(tmp_path, built, check_only=True)
     assert "with verifier.check_only no sample is trained on" in caplog.text
 

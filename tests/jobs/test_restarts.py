@@ -102,7 +102,7 @@ def test_a_run_is_started_again_as_long_as_it_gets_on(supervise, tmp_path):
 
 
 def test_three_deaths_at_the_same_work_end_it_with_the_cause(supervise):
-    with pytest.raises(RunStopped, match=r"3 times at the same work.*trainer-0 died"):
+    with pytest.raises(RunStopped, match=r"3 times without progress.*trainer-0 died"):
         supervise("work 75", "75", "75")
 
 
@@ -194,7 +194,7 @@ def test_the_driver_starts_again_after_a_stall_or_a_loss_and_gives_up_at_the_thi
                 await asyncio.sleep(60 * next(hangs))
                 raise ExceptionGroup("", [ProcessLost("generator-1 died")])
 
-    with pytest.raises(RunStopped, match=r"3 times at the same work.*generator-1 died"):
+    with pytest.raises(RunStopped, match=r"3 times without progress.*generator-1 died"):
         restarts.run_with_restarts(attempt, tmp_path)
     assert f"in stage {stage!r}" in caplog.text
 

@@ -64,8 +64,8 @@ def read_refusal(client, *arguments, **values):
 
 def test_the_sentence_is_about_the_selected_model_and_not_the_best_on_the_test_tasks(finished, tmp_path):
     assert say(finished) == (
-        "Better: 75% of 12 held-out tasks are solved after cycle 2, 8% at the start; "
-        f"9 won and 1 lost is more than chance (p = {math.erfc((9 - 1 - 1) / math.sqrt(2 * 10)):.3g})."
+        "Better: 75% of 12 held-out tasks are solved after cycle 2, 8% before training; "
+        f"9 won and 1 lost is significant (p = {math.erfc((9 - 1 - 1) / math.sqrt(2 * 10)):.3g})."
     )
     play_run(tmp_path / "fallen", ({0}, set(range(12)), {0, 1}))
     assert "17% of 12 held-out tasks are solved after cycle 2" in say(tmp_path / "fallen")
@@ -74,11 +74,11 @@ def test_the_sentence_is_about_the_selected_model_and_not_the_best_on_the_test_t
 @pytest.mark.parametrize(
     ("run", "words"),
     [
-        ({"solved": (range(6), ())}, "Worse: .* 0 won and 6 lost is more than chance"),
-        ({"solved": ((), range(5))}, "Too few tasks to tell: .* 5 won and 0 lost may be chance"),
+        ({"solved": (range(6), ())}, "Worse: .* 0 won and 6 lost is significant"),
+        ({"solved": ((), range(5))}, "Too few tasks to tell: .* 5 won and 0 lost is not significant"),
         ({"solved": ((), range(12)), "checks": False}, "Better: 100% .* 12 won"),
         ({"cut_after": 5}, "Too early to say: nothing has been measured"),
-        ({"cut_after": 40}, "Too early to say: only the start"),
+        ({"cut_after": 40}, "Too early to say: only the starting model"),
         ({"held_out": 0}, "Not measured: this run holds no tasks out"),
     ],
 )

@@ -304,7 +304,7 @@ def test_documented_names_of_settings_are_read(caplog):
         **{"lora_rank": 64, "lora_alpha": 16, "lora_dropout": 0.1, "bias": "none", "task_type": "CAUSAL_LM"},
         **{"training.batch_size": 4, "training.max_length": 512, "training.lora.r": 8},
     }  # fmt: skip
-    with pytest.raises(BadInput, match=r"lora\.r stands there twice, once as training\.lora\.r"):
+    with pytest.raises(BadInput, match=r"lora\.r is set twice, once as training\.lora\.r"):
         load(SftConfig, None, typed)
     del typed["lora_rank"]
     config = load(SftConfig, None, typed)

@@ -21,7 +21,7 @@ MIN_LEAK_CHARACTERS = 40
 def drop_benchmark_tasks(prompts: Mapping[str, Task], file: str) -> dict[str, Task]:
     """Drop the prompts that are test tasks of a public benchmark. Raises BadInput if none is left."""
     if benchmark_tasks := [prompt for prompt in prompts.values() if prompt.origin.is_measured]:
-        summary = f"prompts of {file} are tasks that {benchmark_tasks[0].origin.set_name} measures with"
+        summary = f"prompts of {file} are test tasks of {benchmark_tasks[0].origin.set_name}"
         if len(benchmark_tasks) == len(prompts):
             raise BadInput(
                 f"all {summary}, for evaluation only. Take other rows, or set train_on_evaluation_data: true"
@@ -47,15 +47,15 @@ def drop_leaks(
     texts = [prompts[id_].subject for id_ in ids]
 
     if leaks := find_leaks(texts, held_out_texts, one_author=True, skips_boilerplate=skips_boilerplate):
-        example = f"{ids[leaks[0].text_index]!r} is like {leaks[0].measured_name!r} ({leaks[0].reason})"
+        example = f"{ids[leaks[0].text_index]!r} resembles {leaks[0].measured_name!r} ({leaks[0].reason})"
         if len(leaks) == len(ids):
             raise BadInput(
-                f"every prompt is like a held-out one; {example}. Hold out other tasks (haloforge data split), or set "
-                "train_on_evaluation_data"
+                f"every prompt is a near-duplicate of a held-out one; {example}. Hold out other tasks (haloforge data "
+                "split), or set train_on_evaluation_data"
             )
         log.warning(
-            "%d of %d prompts are not trained on, because they are like held-out ones: %s; train_on_evaluation_data: "
-            "true trains on them",
+            "%d of %d prompts are not trained on, because they are near-duplicates of held-out ones: %s; "
+            "train_on_evaluation_data: true trains on them",
             len(leaks),
             len(ids),
             example,

@@ -279,5 +279,9 @@ def drop_unusable_queries(
     usable = verifier.drop_unusable([*prompts.values()], config.prompts)
     for name, group in held_out.items():
         if unusable := verifier.find_unusable([*group.values()]):
-            log.warning("in the held-out set %s, these measure nothing: %s", name, format_reasons(unusable))
+            log.warning(
+                "in the held-out set %s, these tasks have unusable reference queries: %s",
+                name,
+                format_reasons(unusable),
+            )
     return {prompt.id: prompt for prompt in usable}

@@ -60,8 +60,8 @@ def require_method(config: RaftConfig | SftConfig, start: StartPoint) -> None:
         require_bitsandbytes()
     if config.method == "sparse" and read_model_shape(start.base_dir).experts > 1:
         raise BadInput(
-            f"method sparse works on linear layers, and {start.base_dir} has most of its weights in experts, which are "
-            "none: use method lora"
+            f"method sparse works on linear layers, and {start.base_dir} has most of its weights in experts, which "
+            "are not linear layers: use method lora"
         )
     if config.method not in ADAPTER_METHODS and read_text_config(start.base_dir).get("quantization_config"):
         raise BadInput(

@@ -22,13 +22,13 @@ const listFacts = ({ language, temperature, fewShot, cutOff }) => [
   language,
   `temperature ${temperature}`,
   fewShot && "with few-shot context",
-  cutOff && "cut off at the limit of tokens",
+  cutOff && "cut off at the token limit",
 ];
 
 export async function showDetail(run, { task, cycle, name }, unsorted) {
   const mine = ++turn;
   if (!task)
-    return fill(detail, make("p", { class: "soft" }, run.samples.length ? "No sample fits." : "No samples yet."));
+    return fill(detail, make("p", { class: "soft" }, run.samples.length ? "No sample matches." : "No samples yet."));
   const samples = unsorted.toSorted((a, b) => a.name.length - b.name.length || (a.name < b.name ? -1 : 1));
   const sample = samples.find((one) => one.name === name) ?? samples[0];
   const [[about], [texts]] = await Promise.all([

@@ -54,7 +54,7 @@ function explainError(error) {
   isLoading = false;
   if (!run || !(error instanceof ServerGone)) return showTrouble(error.message);
   const command = make("code", {}, run.now.reopen);
-  showTrouble("The server has ended or cannot be reached; this is what it said last. To look again: ", command);
+  showTrouble("The server has ended or cannot be reached; this is its last known state. To reopen the page: ", command);
   findById("stop").hidden = true;
 }
 

@@ -9,7 +9,7 @@ let turn = 0;
 form.onsubmit = async (event) => {
   event.preventDefault();
   const mine = ++turn;
-  fill(verdict, "Judging…");
+  fill(verdict, "Verifying…");
   const shown = await ask("judge", Object.fromEntries(new FormData(form))).then(
     (texts) => makeVerdict(texts, texts.solved),
     (error) => make("p", { class: "warning" }, error.message),

@@ -25,8 +25,8 @@ export function showSummary(run) {
   fill(
     findById("curves"),
     sets.map(({ name, curves }) => chart(nameSet(name), Object.entries(curves), sentences[name] ?? BANDS)),
-    chart("Validation tasks", [["greedy", validation]], "They select the checkpoint, so its figure here flatters."),
-    chart("Training samples", Object.entries(training), "The model learns from these tasks, so they prove no gain."),
+    chart("Validation tasks", [["greedy", validation]], "They select the checkpoint, so its score is optimistic."),
+    chart("Training samples", Object.entries(training), "A gain on training tasks may not generalise."),
   );
   fill(findById("times"), makeTimes(times));
   fill(findById("settings"), settings);

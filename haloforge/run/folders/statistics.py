@@ -286,7 +286,7 @@ class Checkpoint(NamedTuple):
         """When the model was saved, in words."""
         if self.update:
             return f"after update {self.update} of cycle {self.cycle}"
-        return f"after cycle {self.cycle}" if self.cycle else "at the start"
+        return f"after cycle {self.cycle}" if self.cycle else "before training"
 
 
 def get_checkpoint(entry: CheckpointEntry) -> Checkpoint:

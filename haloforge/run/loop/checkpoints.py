@@ -158,8 +158,8 @@ class Checkpoints:
     def describe_selected(self) -> str:
         """Return a sentence for an error message that says which model the user still has."""
         if not self.folder.best.cycle:
-            return "The start point is as it was"
-        return f"The best model before that is kept: {self.folder.path / 'final_model'}"
+            return "The starting model is unchanged"
+        return f"The best earlier checkpoint is kept: {self.folder.path / 'final_model'}"
 
     async def _add(self, entry: CheckpointEntry, is_due: bool) -> None:
         lineage = self._lineage  # built from the entries on first use, so read it before appending
@@ -181,7 +181,7 @@ class Checkpoints:
 
         self.store()
         self.folder.save_seconds(self.answering.monitor.sheet)
-        log.info("selected so far: the model %s", self.folder.best.moment)
+        log.info("best checkpoint so far: the model %s", self.folder.best.moment)
 
     # ── scores ──────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -201,7 +201,7 @@ class Checkpoints:
             "validate", checkpoint, requests, self.folder.validation_rows(checkpoint)
         )
         if len(verified) < len(requests):
-            log.warning("the deadline came before this model was validated; the same command goes on from here")
+            log.warning("the deadline came before this model was validated; the same command resumes from here")
             raise TimeIsUp
         entry["seconds"] = {"validate": time.monotonic() - start_time}
 

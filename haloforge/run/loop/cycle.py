@@ -152,7 +152,7 @@ class Cycle:
     def describe_fallback(self, adapter: Path | None) -> str:
         """Return a sentence for an error message that names `adapter`, or the cycle's initial adapter if it is gone."""
         adapter = adapter if adapter and adapter.exists() else self.initial_adapter
-        return f"The model before that is kept: {adapter}" if adapter else "The start point is as it was"
+        return f"The model before that is kept: {adapter}" if adapter else "The starting model is unchanged"
 
     @contextmanager
     def open(self) -> Iterator[None]:

@@ -51,7 +51,7 @@ def warn_of_empty_updates(cycle: int, config: RaftConfig, done: Sequence[UpdateE
     for update in done[-EMPTY_UPDATES:]:
         left_out += Counter(update["left_out"])
     log.warning(
-        "Cycle %d: %d of the %d samples of the last %d updates are right, too few to learn from. Left out: %s. %s",
+        "Cycle %d: %d of the %d samples of the last %d updates are correct, too few to learn from. Left out: %s. %s",
         cycle,
         count(len(done), "solved"),
         count(len(done), "prompts"),
@@ -102,7 +102,7 @@ def _warn_of_low_entropy(folder: RunFolder, cycle: int) -> Iterator[str]:
     if cycle in entropy and entropy[cycle] < 0.5 * entropy[first]:
         yield (
             f"entropy fell from {entropy[first]:.3f} nats in cycle {first} to {entropy[cycle]:.3f}: the model's "
-            "answers become more and more alike; try fewer cycles, a lower training.learning_rate or a higher "
+            "answers are losing diversity; try fewer cycles, a lower training.learning_rate or a higher "
             "generation.temperature"
         )
 
@@ -117,8 +117,8 @@ def _warn_of_unknown(folder: RunFolder, cycle: int) -> Iterator[str]:
         reasons = Counter(_CASE_PREFIX.sub("", row.get("details", "")) for row in rows if row["status"] == UNKNOWN)
         reason, count = reasons.most_common(1)[0]
         yield (
-            f"{unknown} of {total} samples are unknown: they count in no rate and are not trained on; the most "
-            f"frequent reason ({count}): {reason}"
+            f"{unknown} of {total} samples could not be verified (status unknown), and are excluded from metrics and "
+            f"training; the most frequent reason ({count}): {reason}"
         )
 
 

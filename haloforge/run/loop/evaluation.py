@@ -161,8 +161,8 @@ class Evaluator:
         finished = sum(figures["prompts"] for figures in entry["eval"].values())
         entry["eval_unfinished"] = total - finished
         log.warning(
-            "the deadline ended this measurement after %d of the %d held-out prompts, taken in a random order; the "
-            "same command goes on from here",
+            "the deadline ended this evaluation after %d of the %d held-out prompts, taken in a random order; the "
+            "same command resumes from here",
             finished,
             total,
         )

@@ -70,7 +70,7 @@ class Forecast:
 
     def advice(self) -> Iterator[str]:
         if self.has_references:
-            yield "this forecast is for RAFT alone; the tasks also have references, which may teach far more"
+            yield "this forecast is for RAFT alone; the tasks also have reference solutions, and SFT may gain far more"
         outcomes = {"always": self.always, "never": self.never}
         obstacles = list(list_obstacles(outcomes, self.tried, self.cut_off, self.no_code))
         yield from obstacles

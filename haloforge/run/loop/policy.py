@@ -206,7 +206,7 @@ class SamplingPolicy:
 
     def _log_changes(self, before: Decisions, now: Decisions) -> None:
         if now.stop and not before.stop:
-            log.info("the model writes on behind its code, so training samples now end with their first block of code")
+            log.info("the model keeps writing after its code, so training samples now stop after the first code block")
 
     def _decide(self, update: UpdateEntry) -> None:
         self._recent.append(update)

@@ -59,7 +59,11 @@ class ReferenceStage:
             return False
         if cycle == 1:
             obstacle = self._find_obstacle(self.references)
-            log.info(f"the references are not tried: {obstacle}" if obstacle else "SFT on the references comes first")
+            log.info(
+                f"skipping SFT on reference solutions: {obstacle}"
+                if obstacle
+                else "starting with SFT on the reference solutions"
+            )
             return not obstacle
 
         is_running = folder.reference_cycles.get(cycle - 1) in ("tried", "kept") and folder.cycle(cycle - 1)["trained"]
@@ -71,9 +75,9 @@ class ReferenceStage:
         """Return the reason for skipping SFT on the references, or None if there is none."""
         statistics = self.folder.statistics
         if statistics["run"]["num_cycles"] == 1:
-            return "the last cycle is always RAFT's, so ask for two or more"
+            return "the last cycle is always RAFT, so it needs --cycles 2 or more"
         if not self.checkpoints.tasks:
-            return "there are no validation tasks to tell whether they help"
+            return "there are no validation tasks to tell whether it helps"
         if len(references.texts) < MIN_REFERENCES and not get_split(statistics)["validation_set"]:
             return f"{len(references.texts)} of them are too few"
 
@@ -81,7 +85,7 @@ class ReferenceStage:
         model_thinks = any(shows_thought(row["completion"]) for row in self._read_start_answers())
         references_think = all(map(shows_thought, references.texts.values()))
         if model_thinks and not references_think and self.config.raft.references is not True:
-            return "the model thinks and not all of them do; see raft.references"
+            return "the model writes reasoning traces, and some of them have none; see raft.references"
         return None
 
     def _answers_bare(self) -> bool:

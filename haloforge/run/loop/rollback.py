@@ -82,4 +82,4 @@ class RollbackGuard:
     def _describe(self, collapse: Collapse) -> str:
         if has_reward_function(self.folder.statistics):
             return f"the mean reward has fallen from {collapse.before:.3g} to {collapse.after:.3g}"
-        return f"the share of right samples has fallen from {collapse.before:.0%} to {collapse.after:.0%}"
+        return f"the pass rate has fallen from {collapse.before:.0%} to {collapse.after:.0%}"

@@ -89,7 +89,7 @@ def schedule_updates(cycle: Cycle, folder: RunFolder, get_deadline: Callable[[],
             updates_to_finish = min(1 + cycle.staleness, len(cycle.plan) - len(cycle.done))
             needed_s = updates_to_finish * max(recent_durations)
             if needed_s >= deadline.seconds_left:
-                log.info("another update needs about %s, and the last measurements follow", format_duration(needed_s))
+                log.info("another update needs about %s, plus the final evaluation", format_duration(needed_s))
                 return announce_end(cycle)
         yield cycle.policy.plan(len(cycle.done) + 1)
 

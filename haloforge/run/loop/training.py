@@ -104,7 +104,7 @@ class Training:
             await self.trainer.restore(self.weights.locate(best), cycle.initial_adapter)
             await self._save_unchanged(cycle, into)
         log.warning(
-            "Cycle %d, update %d: %s. The run goes back to the model %s, and halves the learning rate",
+            "Cycle %d, update %d: %s. The run rolls back to the model %s, and halves the learning rate",
             cycle.number,
             entry["update"],
             rollback["reason"],

@@ -24,26 +24,30 @@ FEW_STEPS = 50
 
 def explain_few_validation(count: int) -> str:
     """Explain the risk of having so few validation tasks. The run trains anyway."""
-    consequence = "may keep a worse model or throw away a better one" if count else "delivers its last model unchecked"
+    if count:
+        subject = "1 validation task is" if count == 1 else f"{count} validation tasks are"
+        problem = f"{subject} too few to select the best checkpoint reliably"
+    else:
+        problem = "there is no validation set, so the last checkpoint is selected even if it is worse"
+
     return (
-        f"{count} validation task{'s are' if count != 1 else ' is'} too few to decide which checkpoint is best, so the "
-        f"run {consequence}; a file of {5 * FEW_VALIDATION} different tasks gives {FEW_VALIDATION}, or name a set of "
-        "them with --set evaluation.prompts.validation=FILE"
+        f"{problem}; the default split takes {FEW_VALIDATION} validation tasks from a file of {5 * FEW_VALIDATION} "
+        "distinct tasks, or pass your own with --set evaluation.prompts.validation=FILE"
     )
 
 
 def explain_few_held_out(held_out: int, tasks: int, has_file: bool = False) -> str:
     """Explain what gain so few held-out tasks can detect, and how to get enough. `tasks` includes training tasks."""
     gain = f"only a gain of {MIN_WON / held_out * 100:.0f} points or more" if held_out >= MIN_WON else "no gain"
-    remedy = f"name a file of them with --set evaluation.prompts=FILE, or bring {4 * ENOUGH_HELD_OUT} tasks"
+    remedy = f"pass a test set with --set evaluation.prompts=FILE, or provide {4 * ENOUGH_HELD_OUT} tasks"
     if has_file:
         remedy = "add tasks to evaluation.prompts"
     elif tasks >= 4 * ENOUGH_HELD_OUT:
         # The share is rounded up to a whole percent.
-        remedy = f"--set evaluation.holdout={-(-100 * ENOUGH_HELD_OUT // tasks) / 100:g} holds out so many"
+        remedy = f"--set evaluation.holdout={-(-100 * ENOUGH_HELD_OUT // tasks) / 100:g} holds out that many"
 
     noun = "task" if held_out == 1 else "tasks"
-    return f"{held_out} held-out {noun} can show {gain}; about {ENOUGH_HELD_OUT} would show one of 10 points: {remedy}"
+    return f"{held_out} held-out {noun} can detect {gain}; a gain of 10 points needs about {ENOUGH_HELD_OUT}: {remedy}"
 
 
 def list_obstacles(outcomes: Mapping[str, int], prompts: int, cut_off: float, no_code: float) -> Iterator[str]:
@@ -71,15 +75,15 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
     settings = run.statistics["run"].get("identity", {})
     cycles = run.statistics["cycles"]
     if settings.get("raft", {}).get("selection") == "uniform":
-        return "this is a control, which trains on samples whatever their verdicts: compare it with its run"
+        return "this is a control, which trains on samples regardless of reward: compare it with the real run"
 
     open_cycle = cycles[-1]["cycle"] + 1  # it may have updates, but no entry yet
     is_raft_trained = any(run.read_updates(run.list_sampled_cycles(before=open_cycle + 1)))
     if run.reference_cycles and not (is_raft_trained or run.best.cycle):
-        return "the references have not helped on the validation tasks, and RAFT has not trained: let the run go on"
+        return "SFT has not improved the validation score, and RAFT has not started: continue the run"
 
     if is_worse and (rate := settings.get("training", {}).get("learning_rate")):
-        return f"the steps are too large: try --learning-rate {rate / 3:.1g} (in a new run)"
+        return f"the learning rate is too high: try --learning-rate {rate / 3:.1g} (in a new run)"
 
     # Optimizer steps so far, including those of an unfinished cycle.
     steps = sum(entry.get("optimizer_steps", 0) for entry in cycles if not is_dropped(entry))
@@ -89,16 +93,14 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
     last_sampled = run.list_sampled_cycles(before=cycles[-1]["cycle"] + 1)[-1:]
     if obstacle := _find_obstacle(run.read_updates(last_sampled)):
         was_cut_short = run.is_mid_cycle and steps < FEW_STEPS
-        alternative = f"; or let this one go on beyond its {steps} steps" if was_cut_short else ""
+        alternative = f"; or continue this one beyond its {steps} steps" if was_cut_short else ""
         return f"{obstacle} (in a new run){alternative}"
 
     if steps < FEW_STEPS:
-        return f"{steps} optimizer steps hardly change a model: let the run go on"
+        return f"{steps} optimizer steps hardly change a model: continue the run"
     if run.reference_cycles:
-        return "what these tasks teach does not carry over: try more tasks that are like the held-out ones"
-    return (
-        "the model's own answers teach it little: try `reference` solutions that it has not learned (raft.references)"
-    )
+        return "the training does not generalise: add training tasks that resemble the held-out ones"
+    return "the model learns little from its own samples: try SFT on new `reference` solutions (raft.references)"
 
 
 def _find_obstacle(updates: Sequence[UpdateEntry]) -> str | None:
@@ -125,5 +127,5 @@ def explain_no_training(statistics: Statistics) -> str:
     """Name the commonest reason why no sample was trained on, and what to try."""
     reasons = skip_reasons.format_skip_reasons(statistics["cycles"], statistics["run"].get("identity", {}))
     commonest = next(iter(reasons), "none")
-    remedy = "" if ": " in commonest else ": give the tasks a `reference` to learn first, or begin with easier ones"
+    remedy = "" if ": " in commonest else ": give the tasks a `reference` solution for SFT, or begin with easier ones"
     return f"of the samples, {commonest}{remedy}; then start again with --fresh"

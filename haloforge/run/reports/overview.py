@@ -138,7 +138,7 @@ class PinnedLine:
         """Print the line, if this is a job whose standard output is its log."""
         self._offset: int | None = None
         if is_in_job() and stat.S_ISREG(os.fstat(1).st_mode):
-            os.write(1, self._fit("starting; Ray's dashboard shows this line up to date") + b"\n")
+            os.write(1, self._fit("starting; Ray's dashboard keeps this line up to date") + b"\n")
             self._offset = os.lseek(1, 0, os.SEEK_CUR) - LINE_BYTES - 1
 
     def write(self, text: str) -> None:

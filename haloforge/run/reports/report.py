@@ -198,10 +198,10 @@ def list_notes(statistics: Statistics) -> list[str]:
             f"T = {temperature}: {format_share(rate)}" for temperature, rate in figures.get("temperatures", {}).items()
         )
         if (few_shot_rate := figures.get("greedy_with_help")) is not None:
-            lines.append(f"start point on {name} with few-shot context: {format_share(few_shot_rate)} greedy")
+            lines.append(f"starting model on {name} with few-shot context: {format_share(few_shot_rate)} greedy")
         if other_temperatures:
             lines.append(
-                f"start point on {name} ({figures['prompts']} prompts) at other temperatures: {other_temperatures}"
+                f"starting model on {name} ({figures['prompts']} prompts) at other temperatures: {other_temperatures}"
             )
 
     if has_reward_function(statistics):
@@ -214,7 +214,7 @@ def list_notes(statistics: Statistics) -> list[str]:
         if (missing := entry.get("eval_unfinished")) is not None:
             lines.append(f"cycle {entry['cycle']}'s figures lack {missing} held-out prompts, because the deadline came")
     if _has_validated_within_cycle(statistics):
-        lines.append("gain: over the start point in validation, ± what chance gives in 95% of cases")
+        lines.append("gain: paired gain over the starting model on the validation set, with its 95% interval")
 
     best = get_best(statistics)
     if best.update and (rates := format_test_rates(statistics, best)):
@@ -222,7 +222,7 @@ def list_notes(statistics: Statistics) -> list[str]:
     for rollback in statistics["rollbacks"]:
         target = Checkpoint(rollback["to_cycle"], rollback["to_update"])
         lines.append(
-            f"in update {rollback['update']} of cycle {rollback['cycle']} the run went back to the model "
+            f"in update {rollback['update']} of cycle {rollback['cycle']} the run rolled back to the model "
             f"{target.moment}: {rollback['reason']}"
         )
 
@@ -276,8 +276,12 @@ def describe_references(statistics: Statistics) -> str:
     ]
     if used_cycles:
         noun = "cycles" if len(used_cycles) > 1 else "cycle"
-        return f"the model was trained on the tasks' references, in {noun} {', '.join(used_cycles)}"
-    return "the run trained on no references" if not sft_cycles else "references were tried, and are not in the model"
+        return f"the model was fine-tuned on reference solutions in {noun} {', '.join(used_cycles)}"
+    return (
+        "the run did not train on reference solutions"
+        if not sft_cycles
+        else "fine-tuning on reference solutions was tried and discarded"
+    )
 
 
 def compare_with_control(run: Statistics, control: Statistics) -> list[str]:

@@ -42,18 +42,18 @@ class SkipReason(NamedTuple):
 
 
 SKIP_REASONS = {
-    RIGHT_BUT_CUT_OFF: SkipReason("right, but cut off before the answer ended", "raise", "generation.max_new_tokens"),
+    RIGHT_BUT_CUT_OFF: SkipReason("correct, but cut off before the answer ended", "raise", "generation.max_new_tokens"),
     CUT_OFF: SkipReason("cut off before the answer ended", "raise", "generation.max_new_tokens"),
     CUT_OFF_IN_THOUGHT: SkipReason(
-        "cut off inside the thought, before any answer",
+        "cut off during reasoning, before any answer",
         "set model.chat_template_kwargs.enable_thinking to false, if the model's template knows it, or raise",
         "generation.max_new_tokens",
     ),
     OVERLONG: SkipReason("cut off at the end of a cycle, for being far longer than the others", key="raft.adaptive"),
     REPETITIVE: SkipReason(
-        "ended because the answer repeated itself", "if right answers do that, turn off", "generation.stop_repetition"
+        "ended because the answer repeated itself", "if correct answers do that, turn off", "generation.stop_repetition"
     ),
-    UNDONE: SkipReason("right, but from weights that the run went back from"),
+    UNDONE: SkipReason("discarded by a rollback"),
     r.NO_CODE: SkipReason("no program in the answer", "ask for one in the prompt, and name its language"),
     r.COMPILE_ERROR: SkipReason("compile error"),
     r.WRONG_ANSWER: SkipReason("wrong output"),
@@ -65,13 +65,13 @@ SKIP_REASONS = {
     r.VIOLATION: SkipReason("stopped by the sandbox"),
     r.COMPILED: SkipReason("compiled, but not tested"),
     r.UNKNOWN: SkipReason("could not be verified", "`details` in the run's verified.jsonl files say why"),
-    r.INFRA_ERROR: SkipReason("lost to faults of the verifiers", "`error` in the run's verified.jsonl files says why"),
+    r.INFRA_ERROR: SkipReason("lost to verifier errors", "`error` in the run's verified.jsonl files says why"),
     ONLY_CHECKED: SkipReason("only checked, not built", key="verifier.check_only"),
     LOW_REWARD: SkipReason("rewarded too little", key="raft.reward_threshold"),
     NOT_ABOVE_MEAN: SkipReason("not above the mean reward of their prompt"),
     REPEATED: SkipReason("same program as another sample"),
-    BEYOND_SHARE: SkipReason("beyond the share that is kept", key="raft.keep_top_percent"),
-    BEYOND_CAP: SkipReason("beyond what is kept of one prompt", key="raft.max_kept_per_prompt"),
+    BEYOND_SHARE: SkipReason("outside the top fraction", key="raft.keep_top_percent"),
+    BEYOND_CAP: SkipReason("over the limit per prompt", key="raft.max_kept_per_prompt"),
     NOT_CHOSEN: SkipReason("not chosen for the control"),
     ALWAYS_SOLVED: SkipReason("of prompts that all samples solve", key="raft.exploration_scale"),
     ALL_ALIKE: SkipReason("of prompts whose samples all have the same reward"),
@@ -86,8 +86,8 @@ def suggest_changes(final_model: Path | None) -> str:
         else f"start a run with --checkpoint {shlex.quote(str(final_model))} and another --output"
     )
     return (
-        "Change what these lines name, or try easier prompts, more samples per prompt (--samples), or references, "
-        f"which a run learns first (a row's `reference`, or `haloforge data answer`); then {again}"
+        "Change what these lines name, or try easier prompts, more samples per prompt (--samples), or reference "
+        f"solutions for SFT (a row's `reference`, or `haloforge data answer`); then {again}"
     )
 
 

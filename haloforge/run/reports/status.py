@@ -90,7 +90,7 @@ class RunStatus:
         reason = self.progress.get("how")
         if reason == "finished":  # the command ended normally, but cycles are left
             stage = None
-            reason = "its deadline had come"
+            reason = "deadline reached"
 
         headline = f"stopped in cycle {self.cycle}"
         if stage:

@@ -42,7 +42,7 @@ def test_without_validation_tasks_the_first_held_out_set_goes_on_selecting(tmp_p
     stored = (tmp_path / STATISTICS_FILE).read_bytes()
     split = get_split(RunFolder.read(tmp_path).statistics)
     assert (split["validation_set"], sorted(split["test"])) == ("heldout", sorted(DEV))
-    assert "These tasks selected the model" in read_ending(tmp_path).splitlines()[0]
+    assert "These tasks selected the checkpoint" in read_ending(tmp_path).splitlines()[0]
     assert (tmp_path / STATISTICS_FILE).read_bytes() == stored, "reading changes nothing"
 
     run = make(tmp_path, 3)

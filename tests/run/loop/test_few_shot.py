@@ -97,7 +97,7 @@ def test_samples_are_drawn_with_help_and_trained_on_without(tmp_path):
     start, end = (statistics["cycles"][cycle]["eval"]["seen"] for cycle in (0, 1))
     assert (start["greedy"], start["greedy_with_help"], end["greedy"]) == (0.0, 1.0, 0.0)
     assert "greedy_with_help" not in end
-    assert "start point on seen with few-shot context: 1.000 greedy" in report.list_notes(statistics)
+    assert "starting model on seen with few-shot context: 1.000 greedy" in report.list_notes(statistics)
 
 
 def test_help_ends_after_its_cycles(tmp_path):

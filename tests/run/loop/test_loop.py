@@ -161,10 +161,10 @@ def test_right_answers_that_were_cut_off_are_counted_and_named_with_the_key(tmp_
     entry = play(run)["cycles"][1]
     assert (entry["pass_rate"], entry["kept"]) == (0.75, 0)
     assert entry["left_out"] == {"right_but_cut_off": 30, "cut_off": 10}
-    told = "30 right, but cut off before the answer ended: raise generation.max_new_tokens (1024)"
+    told = "30 correct, but cut off before the answer ended: raise generation.max_new_tokens (1024)"
     assert told in caplog.text
     said = render(*report.format_details(run.folder.statistics), *format_ending(run.folder, Launch()))
-    assert "not trained on: 40 of 40 samples\n  30 right, but cut off" in said
+    assert "not trained on: 40 of 40 samples\n  30 correct, but cut off" in said
     assert "the model was not changed" in said
     for word in ("best cycle", "final_model", "more cycles", "--output"):
         assert word not in said
@@ -324,7 +324,9 @@ def test_the_control_keeps_as_many_as_the_run_it_is_the_control_of(tmp_path):
 def test_test_sets_choose_nothing(tmp_path):
     statistics = play(make_run(tmp_path, held_out_answers([6, 12, 3, 0]), held_out=TWELVE))
     assert statistics["best_cycle"] == 3
-    assert read_ending(tmp_path).startswith("Worse: 0% of 12 held-out tasks are solved after cycle 3, 50% at the start")
+    assert read_ending(tmp_path).startswith(
+        "Worse: 0% of 12 held-out tasks are solved after cycle 3, 50% before training"
+    )
 
 
 def test_a_decay_that_is_asked_for_lowers_the_rate_in_each_cycle(tmp_path):
@@ -480,9 +482,8 @@ def test_many_samples_without_a_verdict_are_warned_of_with_the_commonest_reason(
     statistics = play(make_run(tmp_path / "run", verifier=Unsure(), num_cycles=1, held_out={}))
     warnings = statistics["cycles"][1].get("warnings", [])
     count = 4 * len(undecided)
-    wanted = (
-        f"{count} of 40 samples are unknown: they count in no rate and are not trained on; the most frequent reason "
-    )
+    wanted = f"{count} of 40 samples could not be verified (status unknown), and are excluded from metrics and training; "
+        f"the most frequent reason "
     assert warnings == ([wanted + f"({3 * len(undecided)}): it broke"] if told else [])
     assert (wanted in caplog.text) == told
 

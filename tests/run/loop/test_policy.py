@@ -96,7 +96,7 @@ def test_a_resumed_run_and_a_control_decide_the_same(tmp_path, caplog, overlaps,
         play(cut)
     play(make(tmp_path / "cut", solve_half, overlaps=overlaps))
     assert results(tmp_path / "cut") == results(tmp_path / "whole")
-    assert caplog.text.count("first block of code") == 1
+    assert caplog.text.count("first code block") == 1
 
     control = make(tmp_path / "control", lambda *_: "bad", overlaps=overlaps, selection="uniform")
     control.control_of = tmp_path / "whole"

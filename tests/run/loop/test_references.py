@@ -43,7 +43,7 @@ def find_first_sampled_adapter(run):
 def test_references_get_three_cycles_unless_they_clearly_lose_and_the_best_is_kept(tmp_path, skills, kinds, best):
     statistics = play(make(tmp_path, skills))
     assert (list_kinds(statistics), statistics["best_cycle"]) == (kinds, best)
-    said = "the model was trained on the tasks' references" in read_ending(tmp_path)
+    said = "the model was fine-tuned on reference solutions" in read_ending(tmp_path)
     assert said == ("kept" in kinds)
 
 
@@ -75,7 +75,7 @@ def test_a_run_that_gives_up_after_dropped_references_is_not_told_to_go_on(tmp_p
     run.generator.answer = lambda request, served: "bad" if request.for_training else answer(request, served)
     with pytest.raises(RunStopped):
         play(run)
-    assert "let the run go on" not in read_ending(tmp_path, state="stopped")
+    assert "continue the run" not in read_ending(tmp_path, state="stopped")
 
 
 def test_only_references_that_pass_are_learned_and_raft_goes_on_gently_from_their_average(tmp_path):
@@ -131,7 +131,7 @@ def test_a_named_validation_set_is_answered_once_and_left_out_of_the_last_lines(
 def test_a_run_that_selects_the_start_point_says_so_first(tmp_path):
     play(make(tmp_path, (0.5, 0.1, 0.3)))
     assert read_ending(tmp_path).splitlines()[0] == (
-        "No gain: final_model is the start point. Of the validation tasks, 30% are solved after cycle 2, 50% before."
+        "No gain: final_model is the starting model. Of the validation tasks, 30% are solved after cycle 2, 50% before."
     )
 
 

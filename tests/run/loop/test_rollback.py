@@ -73,7 +73,7 @@ def test_the_run_goes_on_from_its_best_checkpoint_at_half_the_rate(tmp_path, har
     assert (rates[0], rates[-1]) == (0.001, 0.0005)
     assert run.trainer.history not in run.trainer.broken
     assert read_adapter(tmp_path / "final_model") == run.trainer.history
-    assert "went back to the best checkpoint: 1×" in read_ending(tmp_path)
+    assert "rolled back to the best checkpoint: 1×" in read_ending(tmp_path)
 
 
 @pytest.mark.parametrize("overlaps", [False, True])

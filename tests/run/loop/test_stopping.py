@@ -102,7 +102,7 @@ def test_a_run_in_the_middle_of_a_cycle_is_not_finished_and_has_no_control_yet(t
     run.progress = ProgressFile(path)
     with closing_progress(run.progress):
         play(run)
-    assert read_status(path).headline == "stopped in cycle 1 (its deadline had come); the same command continues it"
+    assert read_status(path).headline == "stopped in cycle 1 (deadline reached); the same command continues it"
     control = night.make(tmp_path / "control", selection="uniform")
     control.control_of = path
     with pytest.raises(BadInput, match="in the middle of cycle 1"):

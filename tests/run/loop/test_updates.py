@@ -153,7 +153,8 @@ def test_updates_without_anything_to_learn_are_warned_of_early(tmp_path, caplog)
     run = make_small(tmp_path / "run", Following(lambda *_: "bad"), num_cycles=1, prompts_per_update=1)
     statistics = play(run)
     assert (
-        "0 of the 16 samples of the last 4 updates are right, too few to learn from. Left out: 16 wrong" in caplog.text
+        "0 of the 16 samples of the last 4 updates are correct, too few to learn from. Left out: 16 wrong"
+        in caplog.text
     )
     assert statistics["cycles"][1]["trained"] is False
 

@@ -23,7 +23,7 @@ def test_share_and_time_left_are_those_of_the_whole_run(tmp_path):
         stage.done, now[0] = 200, 660.0
         overview.tick()
     # 2,800 samples at 3 s each, and three evaluations of a minute
-    rates = "held-out tasks solved: 50% after cycle 1, 20% at the start"
+    rates = "held-out tasks solved: 50% after cycle 1, 20% before training"
     assert published == [(0.3, f"cycle 2/4 · learn, update 3/10 · about 2 h 23 min left · {rates}")]
 
 

@@ -408,6 +408,19 @@ def test_an_adapter_is_continued_on_its_own_base(place, trainer):
     assert (Path(job.settings.model_dir), Path(job.adapter_dir)) == (place / "model", place / "adapter")
 
 
+def test_a_dry_run_shows_the_first_prompt_among_several_kinds_of_conversation(place, trainer, capsys):
+    system = [{"role": "system", "content": "be brief"}]
+    rows = [
+        {"messages": [*before, {"role": "user", "content": question}, {"role": "assistant", "content": "yes"}]}
+        for before, question in (([], "alpha"), (system, "beta"), ([], "gamma"))
+    ]
+    (place / "mixed.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+    assert sft(*GOOD, "--data", "mixed.jsonl", "--dry-run") == 0
+    _, shown = capsys.readouterr().out.split("the first prompt as the model gets it")
+    assert "alpha" in shown
+
+
 def test_a_dry_run_says_what_would_be_trained_and_writes_nothing(place, trainer, capsys):
     assert sft(*GOOD, "--dry-run", "--set", "data.validation_split=0.2") == 0
     said = capsys.readouterr().out

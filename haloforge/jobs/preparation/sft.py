@@ -119,21 +119,25 @@ def find_sft_start(name: str) -> StartPoint:
 
 
 def render_first_question(tokenizer: Any, rows: Sequence[SftRow], config: SftConfig) -> RenderedPrompt | None:
-    """Render one row of each kind of conversation, and return one rendered prompt to show.
+    """Render one row of each kind of conversation, and return the first row's prompt.
 
     Raises BadInput if the chat template refuses a kind.
     """
-    row_by_kind = {
-        (*(turn.role for turn in row.before), "</think>" in row.completion): row
-        for row in reversed(rows)
-        if row.prompt is not None
-    }
+    row_by_kind: dict[tuple[tuple[str, ...], bool], SftRow] = {}
+    for row in rows:
+        if row.prompt is not None:
+            roles = tuple(turn.role for turn in row.before)
+            has_reasoning = "</think>" in row.completion
+            row_by_kind.setdefault((roles, has_reasoning), row)
     if not row_by_kind:
         return None
 
     warn_of_unused_variables(tokenizer, config.model.chat_template_kwargs)
-    for row in row_by_kind.values():  # the prompt that is rendered last is the one shown
-        tokens, _ = render_example(
-            tokenizer, row.prompt or "", row.completion, config.generation.system_prompt, row.before, row.form
-        )
-    return RenderedPrompt(str(tokenizer.decode(tokens, clean_up_tokenization_spaces=False)), len(tokens))
+    system_prompt = config.generation.system_prompt
+    prompts = []
+    for row in row_by_kind.values():
+        tokens, _ = render_example(tokenizer, row.prompt or "", row.completion, system_prompt, row.before, row.form)
+        prompts.append(tokens)
+
+    first = prompts[0]
+    return RenderedPrompt(str(tokenizer.decode(first, clean_up_tokenization_spaces=False)), len(first))

@@ -166,14 +166,15 @@ def play_night(learner: Learner, size: int, path: Path, seconds: float = NIGHT_S
         )
         play(run)
 
-    held_out_answers = sum(1 for rows in path.glob("cycle_*_samples*.jsonl") if _is_held_out(rows) for _ in rows.open())
-    delivered = world.progress[read_adapter(path / "final_model") if folder.best.cycle else 0]
+    held_out_files = filter(_is_held_out, path.glob("cycle_*_samples*.jsonl"))
+    held_out_answers = sum(len(rows.read_bytes().splitlines()) for rows in held_out_files)
+    selected = world.progress[read_adapter(path / "final_model") if folder.best.cycle else 0]
     return PlayedNight(
         seconds=world.now,
         validation_and_test_s=ANSWER_S * held_out_answers,
         references_s=world.references_end_s,
         broken_s=world.broken_s[-1] - world.broken_s[0] if world.broken_s else 0.0,
-        gain=learner.get_gain(delivered),
+        gain=learner.get_gain(selected),
         models=len(list(path.glob("cycle_*/adapter_config.json"))),
     )
 

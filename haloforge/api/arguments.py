@@ -208,7 +208,8 @@ def _read_constructor_arguments(verifier: Verifier) -> dict[str, Any]:
     """Return, by name, the arguments that an instance was created with. Each verifier actor creates its own."""
     positional, keywords = verifier.created_with
     bound = inspect.signature(type(verifier).__init__).bind_partial(verifier, *positional)
-    arguments = _convert_paths(dict(list(bound.arguments.items())[1:]) | keywords)
+    _self, *named_positional = bound.arguments.items()
+    arguments = _convert_paths(dict(named_positional) | keywords)
     try:
         format_json_line(arguments)
     except (TypeError, ValueError) as e:
@@ -229,17 +230,21 @@ def _convert_paths(value: Any) -> Any:
 
 def name_arguments(function: Callable[_Arguments, _Result]) -> Callable[_Arguments, _Result]:
     """Decorate a function so that its error messages name Python arguments instead of command-line flags."""
-    spellings = OTHER_SPELLINGS | {
-        f"--{name.replace('_', '-')}": f"{name}=True" if parameter.default is False else name
-        for name, parameter in inspect.signature(function).parameters.items()
-    }
+    spellings = dict(OTHER_SPELLINGS)
+    for name, parameter in inspect.signature(function).parameters.items():
+        flag = f"--{name.replace('_', '-')}"
+        spellings[flag] = f"{name}=True" if parameter.default is False else name
+
+    def respell(match: re.Match[str]) -> str:
+        text = match[0]
+        return f"`{spellings[text]}`" if text in spellings else text
 
     @wraps(function)
     def call(*arguments: _Arguments.args, **keywords: _Arguments.kwargs) -> _Result:
         try:
             return function(*arguments, **keywords)
         except HaloforgeError as e:
-            e.args = (_FLAG.sub(lambda flag: f"`{spellings[flag[0]]}`" if flag[0] in spellings else flag[0], str(e)),)
+            e.args = (_FLAG.sub(respell, str(e)),)
             raise
 
     return call

@@ -89,6 +89,7 @@ def serve_call(folder: str) -> None:
         except ModuleNotFoundError as e:
             outcome = explain_import_error(e)
         except (HaloforgeError, ExceptionGroup) as e:
-            if not isinstance(outcome := find_first_error(e), HaloforgeError):
+            outcome = find_first_error(e)
+            if not isinstance(outcome, HaloforgeError):
                 raise
     Path(folder, OUTCOME_FILE).write_bytes(pickle.dumps(outcome))

@@ -68,7 +68,9 @@ def call_benchmark_job(
     benchmark = Benchmark(config, Path(config.prompts).stem, tasks, file, samples).without_bad_rows(bad)
     result = measure_model(benchmark, model, fresh, quiet, Server(url, fields=request) if url else None)
     show(*format_result(result, paths.format_path(file)))
-    return Result(Path(model).absolute() if not url and Path(model).is_dir() else None, result, file)
+    is_local_folder = not url and Path(model).is_dir()
+    model_path = Path(model).absolute() if is_local_folder else None
+    return Result(model_path, result, file)
 
 
 def call_export_job(
@@ -83,6 +85,5 @@ def call_export_job(
     show(f"written: {paths.format_path(exported_path)}", quality_summary)
     folder = exported_path if exported_path.is_dir() else exported_path.parent
     result_file = folder / job.RESULT_FILE
-    return Result(
-        exported_path, json.loads(result_file.read_text(encoding="utf-8")) if result_file.exists() else {}, folder
-    )
+    statistics = json.loads(result_file.read_text(encoding="utf-8")) if result_file.exists() else {}
+    return Result(exported_path, statistics, folder)

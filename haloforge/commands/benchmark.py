@@ -107,7 +107,7 @@ def run(
         settings = settings.with_values({"prompts": task_file})
 
         from haloforge.benchmark.forms import add_examples, add_own_answers
-        from haloforge.benchmark.own_answers import is_run_folder
+        from haloforge.benchmark.own_answers import has_run_statistics
         from haloforge.data.questions import read_questions
         from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows, read_tasks, read_tasks_for
 
@@ -123,15 +123,25 @@ def run(
         all_tasks = read(task_file, "prompts") if shown_database else read_tasks_for(settings, task_file, bad=bad_rows)
         tasks = dict(islice(all_tasks.items(), limit))
         examples_path = find_task_file(few_shot, "few-shot examples") if few_shot else None
-        if examples_path and is_run_folder(examples_path):
+        if examples_path and has_run_statistics(examples_path):
             tasks = add_own_answers(tasks, examples_path)
         elif few_shot:
             tasks = add_examples(tasks, read(few_shot, "few-shot examples", untested=True).values())
 
-        name = Path(task_file).stem
-        command = list_typed(context)
         measure_and_print(
-            settings, name, tasks, model, samples, k, output, answers, fresh, quiet, server, bad_rows, command
+            settings,
+            Path(task_file).stem,
+            tasks,
+            models=model,
+            samples=samples,
+            k=k,
+            output=output,
+            answers=answers,
+            fresh=fresh,
+            quiet=quiet,
+            server=server,
+            bad=bad_rows,
+            command=rebuild_command(context),
         )
 
 
@@ -173,7 +183,8 @@ def evaluate(
         # A suffix names the split: "MultiPL-E-rs" is the split `rs` of `multipl_e`. "HumanEval+" is `humaneval_plus`.
         name, _, split_suffix = benchmark.lower().replace("multipl-e", "multipl_e").replace("+", "_plus").partition("-")
         dataset = find_set(name)
-        split = split or split_suffix or (dataset.for_evaluation[0] if dataset.for_evaluation else None)
+        default_split = dataset.for_evaluation[0] if dataset.for_evaluation else None
+        split = split or split_suffix or default_split
 
         flag_values = {"generation.temperature": temperature, "verifier.skip_bad": skip_bad or None}
         settings = resolve_settings(config, set_, flag_values)
@@ -183,16 +194,16 @@ def evaluate(
             settings,
             name,
             selected_tasks,
-            model,
-            samples,
-            k,
-            output,
-            answers,
-            fresh,
-            quiet,
-            server,
-            bad_rows,
-            list_typed(context),
+            models=model,
+            samples=samples,
+            k=k,
+            output=output,
+            answers=answers,
+            fresh=fresh,
+            quiet=quiet,
+            server=server,
+            bad=bad_rows,
+            command=rebuild_command(context),
         )
 
 
@@ -288,7 +299,7 @@ def resolve_settings(config: str | None, set_: list[str] | None, typed: dict[str
     return schema.resolve(RaftConfig, [*layers, schema.ConfigLayer("command line", values)]).config
 
 
-def list_typed(context: typer.Context) -> tuple[str, ...]:
+def rebuild_command(context: typer.Context) -> tuple[str, ...]:
     """Rebuild the command line with the options that affect the answers, except --model, --url and --form."""
     words = [str(context.info_name)]
     omitted_options = ("model", "url", "form", "output", "fresh", "quiet", "debug")
@@ -359,7 +370,9 @@ def measure_and_print(
 
     bad = bad or make_bad_rows(config)
     ks = parse_ks(k)
-    models = [*dict.fromkeys(models or filter(None, [config.start_point]))]
+    if not models:
+        models = [config.start_point] if config.start_point else []
+    models = list(dict.fromkeys(models))
     usage_hint = "name a model with --model, or answers with --answers"
     if answers and models:
         raise BadInput(f"{usage_hint}; not both")
@@ -371,9 +384,8 @@ def measure_and_print(
         benchmark = Benchmark(config, name, tasks, result_file, samples, choose_ks(ks, samples), command=command)
         benchmark = benchmark.without_bad_rows(bad)
         if len(models) > 1:
-            return measure_and_rank(
-                benchmark, models, result_file if output else result_file.parent, fresh, quiet, server
-            )
+            folder = result_file if output else result_file.parent
+            return measure_and_rank(benchmark, models, folder, fresh, quiet, server)
         result = measure_model(benchmark, models[0], fresh, quiet, server)
     else:
         benchmark = Benchmark(config, name, tasks, result_file, ks=ks or ()).without_bad_rows(bad)

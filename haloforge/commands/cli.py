@@ -135,7 +135,8 @@ def options(
 
 def main() -> None:
     # The first argument that is not an option names the only command to import.
-    run_app(lambda: build_app([word for word in sys.argv[1:] if not word.startswith("-")][:1])())
+    positional = [word for word in sys.argv[1:] if not word.startswith("-")]
+    run_app(lambda: build_app(loaded=positional[:1])())
 
 
 if __name__ == "__main__":

@@ -96,7 +96,9 @@ def format_reasons(what: str, counts: Counter[str], first: Mapping[str, str] | N
         for reason, count in counts.most_common(_MAX_REASONS_SHOWN)
     ]
     other_count = counts.total() - sum(count for _, count in counts.most_common(_MAX_REASONS_SHOWN))
-    return lines + ([f"{what}: {other_count} for other reasons (--debug lists all)"] if other_count else [])
+    if other_count:
+        lines.append(f"{what}: {other_count} for other reasons (--debug lists all)")
+    return lines
 
 
 @app.command()
@@ -128,7 +130,8 @@ def split(
         rows = read_all_rows(path)
 
         shares = {"train.jsonl": 1 - held_out - validation, "heldout.jsonl": held_out}
-        shares |= {"validation.jsonl": validation} if validation else {}
+        if validation:
+            shares["validation.jsonl"] = validation
         if all(map(is_mined, rows)):
             parts = split_mined_rows(rows, path.parent, [*shares.values()], seed, functions)
         else:
@@ -229,8 +232,10 @@ def validate(
             report.parent.mkdir(parents=True, exist_ok=True)
 
         settings = dict(parse_setting(text, "--args", "cpu_s=2") for text in args or [])
-        settings |= {"max_workers": max_workers} if max_workers else {}
-        settings |= {"python_packages": packages.split(",")} if packages else {}
+        if max_workers:
+            settings["max_workers"] = max_workers
+        if packages:
+            settings["python_packages"] = packages.split(",")
         judge = Judge(verifier, settings)
         refused_ids = judge.check([prompt for prompt in prompts if prompt.reference], bad_rows)
         prompts = [prompt for prompt in prompts if prompt.id not in refused_ids]
@@ -241,10 +246,10 @@ def validate(
         show(*describe_findings(findings), *bad_rows.summarise(), f"all findings: {paths.format_path(report)}")
 
         # If some mined tasks have tests that are too weak or wrong, write a copy of the task file without them.
-        if drop_reasons := Counter(finding.not_held.partition(":")[0] for finding in findings if finding.not_held):
-            write_prompts(
-                kept_tasks_file, [task for task, finding in zip(prompts, findings, strict=True) if not finding.not_held]
-            )
+        drop_reasons = Counter(finding.not_held.partition(":")[0] for finding in findings if finding.not_held)
+        if drop_reasons:
+            kept_tasks = [task for task, finding in zip(prompts, findings, strict=True) if not finding.not_held]
+            write_prompts(kept_tasks_file, kept_tasks)
             show(*format_reasons("left out", drop_reasons), f"the other tasks: {paths.format_path(kept_tasks_file)}")
 
         has_failing_reference = any(finding.reference and not finding.reference.success for finding in findings)
@@ -358,12 +363,11 @@ def answer(
         # Never ask the teacher about evaluation tasks. By default these are the files that `data split` wrote.
         held_out_files = [paths.find_input(name, "held-out tasks") for name in held_out or ()]
         if not held_out_files:
-            held_out_files = [
-                sibling for name in ("heldout.jsonl", "validation.jsonl") for sibling in path.parent.glob(name)
-            ]
-        held_out_tasks = [
-            task for task_file in held_out_files for task in read_prompts(task_file, "allow", bad=bad_rows)
-        ]
+            for name in ("heldout.jsonl", "validation.jsonl"):
+                held_out_files += path.parent.glob(name)
+        held_out_tasks: list[Task] = []
+        for task_file in held_out_files:
+            held_out_tasks += read_prompts(task_file, "allow", bad=bad_rows)
         tasks = choose_tasks(read_prompts(path, "allow", bad=bad_rows), held_out_tasks, left_out)[:limit]
         refused_ids = judge.check(tasks, bad_rows)
         tasks = [task for task in tasks if task.id not in refused_ids]

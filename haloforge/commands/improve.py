@@ -62,12 +62,17 @@ def improve(
         from haloforge.jobs.preparation.tasks import find_task_file
 
         path = find_task_file(source, "project or tasks").resolve()
-        overrides = dict(map(schema.parse_setting, set_ or [])) | ({"model.name": model} if model else {})
+        overrides = dict(map(schema.parse_setting, set_ or []))
+        if model:
+            overrides["model.name"] = model
         folder = paths.resolve_output(output) if output else paths.home() / "improved" / path.stem
 
         flags = [("--python", python), ("--test-command", test_command)]
         flags += [("--env", variable) for variable in env or ()]
-        mining_options = [word for flag, value in flags if value for word in (flag, value)]
+        mining_options: list[str] = []
+        for flag, value in flags:
+            if value:
+                mining_options += [flag, value]
 
         if mining_options and not path.is_dir():
             raise BadInput(
@@ -83,7 +88,14 @@ def improve(
         teacher_options = _check_teacher(teacher, backend, url, price, max_cost, max_tokens)
 
         pipeline = Pipeline(
-            path, folder, overrides, deadline, mining_options, teacher_options, shown_database, chosen_kinds
+            path,
+            folder,
+            overrides,
+            deadline,
+            mining=mining_options,
+            teacher=teacher_options,
+            database=shown_database,
+            kinds=chosen_kinds,
         )
         show("", pipeline.improve())
 

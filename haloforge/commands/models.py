@@ -45,22 +45,17 @@ def list_(
 
             support = None if unusable_reason else model.support
             tested = "yes" if support else "no"
-            if support and (limitations := support.list_limits()):
+            limitations = support.list_limits() if support else []
+            if limitations:
                 tested = "limits"
                 limits[name_architecture(model.config)] = limitations
 
-            rows.append(
-                (
-                    model.name,
-                    model.id or "",
-                    f"{model.shape.weights / 1e9:.2f} B" if model.shape else "",
-                    f"{model_fit.least_gpu / GIB:.0f} GiB" if model_fit and not unusable_reason else "",
-                    f"{model.documented_gb:g} GB" if model.documented_gb else "",
-                    tested,
-                    _describe_licence(model),
-                    unusable_reason or ", ".join(uses) or "too large",
-                )
-            )
+            weights = f"{model.shape.weights / 1e9:.2f} B" if model.shape else ""
+            min_gpu = f"{model_fit.least_gpu / GIB:.0f} GiB" if model_fit and not unusable_reason else ""
+            documented = f"{model.documented_gb:g} GB" if model.documented_gb else ""
+            licence = _describe_licence(model)
+            here = unusable_reason or ", ".join(uses) or "too large"
+            rows.append((model.name, model.id or "", weights, min_gpu, documented, tested, licence, here))
 
         show(*format_columns(rows), "", *LEGEND)
         for name, limitations in limits.items():
@@ -83,7 +78,11 @@ LEGEND = (
 def format_columns(rows: Sequence[Sequence[str]]) -> list[str]:
     """Format rows as aligned lines, with each column as wide as its widest cell."""
     widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]))]
-    return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows]
+    lines = []
+    for row in rows:
+        cells = [cell.ljust(width) for cell, width in zip(row, widths, strict=True)]
+        lines.append("  ".join(cells).rstrip())
+    return lines
 
 
 @app.command()
@@ -176,7 +175,8 @@ def train(
         from haloforge.registry.managers import SAMPLES, find_only_sample
 
         model = find_known_model(name, version)
-        if data is None and SAMPLES.is_dir() and not any("train_file" in setting for setting in set_ or ()):
+        names_data = data is not None or any("train_file" in setting for setting in set_ or ())
+        if not names_data and SAMPLES.is_dir():
             data = str(find_only_sample())
     sft.train(model=model.id if model else name, data=data, output=output, set_=set_)
 

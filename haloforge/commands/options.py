@@ -28,4 +28,6 @@ def collect_settings(flags: Mapping[str, Any], set_: Iterable[str] | None) -> di
     """Return the settings given on the command line, by config key. `--set` overrides flags; None means not given."""
     from haloforge.config import parse_setting
 
-    return {key: value for key, value in flags.items() if value is not None} | dict(map(parse_setting, set_ or ()))
+    from_flags = {key: value for key, value in flags.items() if value is not None}
+    from_set = dict(map(parse_setting, set_ or ()))
+    return from_flags | from_set

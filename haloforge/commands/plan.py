@@ -123,7 +123,8 @@ def describe_plan(
         return {"fits": False, "problem": str(e), "placement": None, "memory": memory, **facts}
 
     cache_bytes = compute_cache_bytes(sizing, gpu_plan, free_ram)
-    if gpu_plan.mode == "cpu" and sizing.need.engine_bytes_without_cache + cache_bytes + sizing.need.trainer > free_ram:
+    total_bytes = sizing.need.engine_bytes_without_cache + cache_bytes + sizing.need.trainer
+    if gpu_plan.mode == "cpu" and total_bytes > free_ram:
         warnings.append(
             f"with answers of generation.max_new_tokens {config.generation.max_new_tokens}, this is more than the RAM "
             "that is available; less is needed with placement: restart, hardware.gradient_checkpointing: true or "

@@ -106,8 +106,20 @@ def verify(
 
         is_single_answer = source is not None and not is_row_file(source)
         checks = TypedChecks(stdin or (), expect or (), tests)
-        job = prepare_job(source, input, language, prompts, verifier, settings, skip_bad, cluster, checks, not no_cache)
-        stage = asyncio.run(run_job(job, output, no_cache, quiet, is_single_answer and output is None, as_json))
+        job = prepare_job(
+            source,
+            input,
+            language=language,
+            prompts=prompts,
+            kind=verifier,
+            settings=settings,
+            skip_bad=skip_bad,
+            cluster=cluster,
+            checks=checks,
+            cache=not no_cache,
+        )
+        prints_one_verdict = is_single_answer and output is None
+        stage = asyncio.run(run_job(job, output, no_cache, quiet, single=prints_one_verdict, as_json=as_json))
         raise typer.Exit(EXIT_DONE if stage.solved == stage.done else EXIT_FAILURES)
 
 

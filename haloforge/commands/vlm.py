@@ -122,7 +122,16 @@ def benchmark(
         _look_for_model(model or settings.start_point, is_fetched=dataset in IMAGE_SETS and not input)
         tasks = load_image_tasks(dataset, split, input, limit)
         benchmarks.measure_and_print(
-            settings, Path(dataset).stem, tasks, [model] if model else [], samples, k, output, answers, fresh, quiet
+            settings,
+            Path(dataset).stem,
+            tasks,
+            models=[model] if model else [],
+            samples=samples,
+            k=k,
+            output=output,
+            answers=answers,
+            fresh=fresh,
+            quiet=quiet,
         )
 
 

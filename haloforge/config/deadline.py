@@ -74,6 +74,9 @@ def parse_deadline(until: str | None, hours: float | None, now: datetime | None 
 def _count_hours(now: datetime, until: str) -> float:
     for form in ("%H:%M", "%I:%M%p", "%I%p"):
         with suppress(ValueError):
-            end = datetime.combine(now, datetime.strptime(until.replace(" ", ""), form).time())
-            return ((end + timedelta(days=end <= now)).timestamp() - now.timestamp()) / 3600
+            time_of_day = datetime.strptime(until.replace(" ", ""), form).time()
+            end = datetime.combine(now, time_of_day)
+            if end <= now:
+                end += timedelta(days=1)
+            return (end.timestamp() - now.timestamp()) / 3600
     raise BadInput(f"--until is {until!r}; expected a time of day such as 07:00 or 7am")

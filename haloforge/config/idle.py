@@ -22,8 +22,10 @@ def warn_of_idle_settings(config: RaftConfig | SftConfig, *rules: Rule) -> None:
         if (key, value) in EARLIER_VALUES.items():
             continue
         names = {key, key.partition(".")[0]}
-        if reason := next((reason for applies, keys, reason in rules if applies and names & {*keys.split()}), None):
-            log.warning("%s has no effect %s", key, reason)
+        for applies, keys, reason in rules:
+            if applies and names.intersection(keys.split()):
+                log.warning("%s has no effect %s", key, reason)
+                break
 
 
 def is_for_training(key: str) -> bool:

@@ -80,11 +80,15 @@ def translate_keys(known: Collection[str], source: str, values: Mapping[str, Any
     enabled_names = {
         path.rpartition(".")[2] for path, value in values.items() if value and not path.startswith(USER_KEY_PREFIXES)
     }
-    if "load_in_8bit" in enabled_names and (
-        "load_in_4bit" in enabled_names or translated.setdefault("qlora.bits", 8) != 8
-    ):
-        raise BadInput(f"{source}: it asks for a base in 4 bits and for one in 8 (load_in_8bit); leave one of them out")
-    if "method" in known and "method" not in translated and any(key.startswith("sparse.") for key in translated):
+    if "load_in_8bit" in enabled_names:
+        bits = translated.setdefault("qlora.bits", 8)
+        if bits != 8 or "load_in_4bit" in enabled_names:
+            raise BadInput(
+                f"{source}: it asks for a base in 4 bits and for one in 8 (load_in_8bit); leave one of them out"
+            )
+
+    is_method_unset = "method" in known and "method" not in translated
+    if is_method_unset and any(key.startswith("sparse.") for key in translated):
         translated["method"] = "sparse"
     return translated
 
@@ -94,7 +98,8 @@ def _own_name(known: Collection[str], source: str, path: str, value: Any) -> str
     last = path.rpartition(".")[2]
     if path in known or path.startswith(USER_KEY_PREFIXES):
         return path
-    if (current := FORMER_KEYS.get(path) or LLAMAHOME_KEYS.get(path)) in known:
+    current = FORMER_KEYS.get(path) or LLAMAHOME_KEYS.get(path)
+    if current in known:
         return current
     if path in TOP_KEYS:
         return next((key for key in known if key.endswith(f".{path}")), path)
@@ -151,7 +156,8 @@ def _model(environ: Mapping[str, str]) -> str | None:
     """Return the model that LLAMA_MODEL names: `llama3.2` with a size becomes a hub id; anything else is unchanged."""
     name = environ.get("LLAMA_MODEL", "")
     size = environ.get("LLAMA_MODEL_SIZE", "")
-    if (match := re.fullmatch(r"llama-?(3\.\d)", name.lower())) and size:
+    match = re.fullmatch(r"llama-?(3\.\d)", name.lower())
+    if match and size:
         variant = "" if environ.get("LLAMA_MODEL_VARIANT", "").lower() == "base" else "-Instruct"
         return f"meta-llama/Llama-{match[1]}-{size.upper()}{variant}"
     return name or None

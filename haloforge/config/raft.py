@@ -117,8 +117,9 @@ class RaftBlock(Block):
         return self
 
     @model_validator(mode="after")
-    def _small_updates_choose_from_their_own_samples(self) -> RaftBlock:
-        if isinstance(self.prompts_per_update, int) and (whole := self.whole_cycle_setting):
+    def _check_update_size(self) -> RaftBlock:
+        whole = self.whole_cycle_setting
+        if whole and isinstance(self.prompts_per_update, int):
             raise ValueError(
                 f"prompts_per_update {self.prompts_per_update} does not go with {whole}, which needs the samples of a "
                 "whole cycle: leave one of them out"
@@ -310,15 +311,17 @@ class VerifierBlock(Block):
 
     @field_validator("stages", mode="before")
     @classmethod
-    def _custom_says_only_that_there_is_a_class(cls, stages: Any) -> Any:
+    def _drop_redundant_custom_type(cls, stages: Any) -> Any:
         if not isinstance(stages, list):
             return stages
-        return [
-            {key: value for key, value in stage.items() if (key, value) != ("type", "custom")}
-            if isinstance(stage, dict) and "class" in stage
-            else stage
-            for stage in stages
-        ]
+
+        cleaned = []
+        for stage in stages:
+            names_class = isinstance(stage, dict) and "class" in stage
+            if names_class and stage.get("type") == "custom":
+                stage = {key: value for key, value in stage.items() if key != "type"}
+            cleaned.append(stage)
+        return cleaned
 
 
 class EvaluationBlock(Block):
@@ -523,9 +526,10 @@ def fill_defaults(
         if key in full_defaults.get(block, {}):
             full_defaults[block] = {**full_defaults[block], key: value}
 
-    missing_blocks = {b: full_defaults[b] for b in full_defaults if blocks and b not in before}
-    return {
-        **missing_blocks,
-        **before,
-        **{b: {**full_defaults[b], **before[b]} for b in full_defaults if isinstance(before.get(b), Mapping)},
-    }
+    filled: dict[str, Any] = {}
+    if blocks:
+        filled = {block: values for block, values in full_defaults.items() if block not in before}
+    for block, stored in before.items():
+        has_defaults = block in full_defaults and isinstance(stored, Mapping)
+        filled[block] = {**full_defaults[block], **stored} if has_defaults else stored
+    return filled

@@ -74,9 +74,8 @@ def find_config(path: str) -> Path:
         name = Path(path).name
         if Path(path).parent in (Path("."), Path("configs")) and (shipped_configs() / name).is_file():
             return shipped_configs() / name
-        raise BadInput(
-            f"{missing}; haloforge comes with {', '.join(sorted(p.name for p in shipped_configs().glob('*.yaml')))}"
-        ) from None
+        shipped = sorted(file.name for file in shipped_configs().glob("*.yaml"))
+        raise BadInput(f"{missing}; haloforge comes with {', '.join(shipped)}") from None
 
 
 def shipped_configs() -> Path:
@@ -181,12 +180,14 @@ def read_layer(file: Path) -> ConfigLayer:
 def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
     """Find verifier classes beside the config: `checks.py:Class` becomes a path from the working directory."""
 
+    def locate_in_stage(stage: Any) -> Any:
+        if not isinstance(stage, dict):
+            return stage
+        return {key: locate(f"verifier.{key}", value) for key, value in stage.items()}
+
     def locate(key: str, value: Any) -> Any:
         if key == "verifier.stages" and isinstance(value, list):
-            return [
-                {k: locate(f"verifier.{k}", v) for k, v in stage.items()} if isinstance(stage, dict) else stage
-                for stage in value
-            ]
+            return [locate_in_stage(stage) for stage in value]
         if key not in ("verifier.type", "verifier.class") or not isinstance(value, str):
             return value
         file_name, _, class_name = value.rpartition(":")
@@ -246,9 +247,15 @@ def flatten(data: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
     """Flatten nested blocks to dotted keys. Short forms are expanded: `model: x` becomes `model.name`."""
     leaves: dict[str, Any] = {}
     for name, value in data.items():
-        value = expand_short_form(str(name), value) if not prefix else value
-        is_block = isinstance(value, dict) and value and f"{prefix}{name}" not in MAPPING_KEYS
-        leaves |= flatten(value, f"{prefix}{name}.") if is_block else {f"{prefix}{name}": value}
+        key = f"{prefix}{name}"
+        if not prefix:
+            value = expand_short_form(key, value)
+
+        is_block = isinstance(value, dict) and value and key not in MAPPING_KEYS
+        if is_block:
+            leaves |= flatten(value, f"{key}.")
+        else:
+            leaves[key] = value
     return leaves
 
 
@@ -268,18 +275,19 @@ def format_config(resolved: ResolvedConfig[Any], defaults: bool = True) -> list[
     values = flatten(hide_secrets(resolved.config.model_dump(mode="json"), ""))
     lines = []
     for key, value in values.items():
-        source = next(
-            (
-                layer_source
-                for source_key, layer_source in resolved.sources.items()
-                if key == source_key or key.startswith(f"{source_key}.")
-            ),
-            None,
-        )
+        source = _find_source(key, resolved.sources)
         if source or defaults:
             text = json.dumps(value, ensure_ascii=False)
             lines.append(f"{key}: {text}  # {source or 'default'}")
     return lines
+
+
+def _find_source(key: str, sources: Mapping[str, str]) -> str | None:
+    """Return the layer that set this key, or a block that contains it."""
+    for set_key, source in sources.items():
+        if key == set_key or key.startswith(f"{set_key}."):
+            return source
+    return None
 
 
 def parse_setting(text: str, option: str = "--set", example: str = "training.learning_rate=2e-5") -> tuple[str, Any]:
@@ -294,8 +302,8 @@ def set_nested(data: dict[str, Any], path: str, value: Any) -> None:
     *parents, last = path.split(".")
     for name in parents:
         child = expand_short_form(name, data.get(name))
-        data[name] = child = dict(child) if isinstance(child, dict) else {}
-        data = child
+        data[name] = dict(child) if isinstance(child, dict) else {}
+        data = data[name]
     data[last] = value
 
 
@@ -303,12 +311,11 @@ def _error_text(kind: type[BaseModel], error: ValidationError, sources: Mapping[
     lines = []
     for problem in error.errors():
         where = ".".join(str(part) for part in problem["loc"])
-        source = next(
-            (layer_source for key, layer_source in sources.items() if where == key or where.startswith(f"{key}.")), None
-        )
-        source = source or next(
-            (layer_source for key, layer_source in sources.items() if key.startswith(f"{where}.")), "the config"
-        )
+        source = _find_source(where, sources)
+        if not source:  # the error is about a whole block
+            inner_sources = (sources[key] for key in sources if key.startswith(f"{where}."))
+            source = next(inner_sources, "the config")
+
         if problem["type"] == "extra_forbidden":
             suggestions = (
                 [RENAMED_KEYS[where]] if where in RENAMED_KEYS else get_close_matches(where, list_keys(kind), 1, 0.5)

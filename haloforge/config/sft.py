@@ -97,7 +97,7 @@ class SftConfig(RootBlock):
     """Accepts rows that `haloforge data prepare` has marked as being for evaluation only."""
 
     @model_validator(mode="after")
-    def _only_plain_lora_is_rounded(self) -> SftConfig:
+    def _quantize_needs_plain_lora(self) -> SftConfig:
         if self.training.quantize and (self.method != "lora" or self.training.shard):
             other = "training.shard" if self.training.shard else f"method {self.method}"
             raise ValueError(f"training.quantize needs method lora, and does not go with {other}: leave one out")
@@ -109,8 +109,14 @@ SFT_CHANGEABLE_KEYS = (
     ("data", "train_file"),
     ("replay", "file"),
     ("hardware", "env"),
-    *(("training", key) for key in ("save_steps", "save_total_limit", "logging_steps", "deadline_decay")),
-    *(("training", key) for key in ("dataloader_num_workers", "dataloader_pin_memory", "ranks", "shard")),
+    ("training", "save_steps"),
+    ("training", "save_total_limit"),
+    ("training", "logging_steps"),
+    ("training", "deadline_decay"),
+    ("training", "dataloader_num_workers"),
+    ("training", "dataloader_pin_memory"),
+    ("training", "ranks"),
+    ("training", "shard"),
 )
 SFT_CHANGEABLE_BLOCKS = ("output_dir", "placement", "cluster", "watching")
 """What may change when a training is resumed. Model and data are compared by content, not by path."""

@@ -106,7 +106,8 @@ class ImproveFolder:
             return None
 
         stored = seal_secrets(read_json_object(file))
-        if changed := [key for key, value in seal_secrets(request).items() if stored.get(key) != value]:
+        changed = [key for key, value in seal_secrets(request).items() if stored.get(key) != value]
+        if changed:
             raise BadInput(f"{self.path} was begun with another {changed[0]}: choose another --output")
 
         config = schema.resolve(RaftConfig, [schema.read_layer(self.settings)]).config
@@ -173,4 +174,6 @@ def write_settings(file: Path, config: BaseModel) -> None:
 
 
 def count_rows(file: Path) -> int:
-    return sum(1 for _ in read_rows(file, "tasks")) if file.exists() and file.stat().st_size else 0
+    if not file.exists() or not file.stat().st_size:
+        return 0
+    return sum(1 for _ in read_rows(file, "tasks"))

@@ -85,10 +85,12 @@ class HarmCheck:
 
     def _find_harm(self, model: Path) -> str | None:
         """Describe the regression on ordinary tasks: "" if there is none, None if it could not be measured."""
-        if (before := self.experiment.read(Measurement.ORDINARY_VALIDATION_START)) is None:
+        before = self.experiment.read(Measurement.ORDINARY_VALIDATION_START)
+        if before is None:
             return None
         self.ordinary.validate(f"ordinary-validation-{model.name}", "--model", model)
-        if (after := self.experiment.read(f"ordinary-validation-{model.name}")) is None:
+        after = self.experiment.read(f"ordinary-validation-{model.name}")
+        if after is None:
             return None
 
         solved_before = count_solved(before)
@@ -106,4 +108,4 @@ class HarmCheck:
             self.experiment.measure(name, "run", "--prompts", self.folder.validation, "--model", model)
         before = self.experiment.read(Measurement.VALIDATION_START)
         after = self.experiment.read(name)
-        return bool(before and after and passes_validation(before, after, 1))
+        return bool(before and after and passes_validation(before, after, min_gain=1))

@@ -102,7 +102,15 @@ class Pipeline:
         self._experiment = Experiment(folder, self._steps, self._folder.held_out, options)
         self._ordinary = OrdinaryCode(self._folder, self._experiment)
         self._task_maker = TaskMaker(
-            source, database, mining, kinds, self._folder, self._config, self._steps, deadline, self._duration_s
+            source=source,
+            database=database,
+            mining=mining,
+            kinds=kinds,
+            folder=self._folder,
+            config=self._config,
+            steps=self._steps,
+            deadline=deadline,
+            duration_s=self._duration_s,
         )
         self._training_failed = False
 
@@ -177,14 +185,16 @@ class Pipeline:
         folder = self._folder
         experiment = self._experiment
         tasks = read_prompts(folder.train, "allow")
-        if not (any(add_solution(task).reference for task in tasks) or self._teacher or folder.list_cycles()):
+        has_references = any(add_solution(task).reference for task in tasks)
+        if not (has_references or self._teacher or folder.list_cycles()):
             self._forecast()
 
         experiment.measure_held_out(Measurement.START)
         if folder.validation.exists():
             self._measure_validation(Measurement.VALIDATION_START)
             self._ordinary.measure_start()
-        if any(task.reference for task in tasks) and folder.read_plan().has_few_shot and not self._has_begun:
+        has_examples = any(task.reference for task in tasks)
+        if has_examples and folder.read_plan().has_few_shot and not self._has_begun:
             with allow_failure():  # the examples may not fit into the model's context
                 experiment.measure_held_out(Measurement.FEW_SHOT, "--few-shot", folder.train)
 
@@ -212,7 +222,7 @@ class Pipeline:
                 f"What to try: {'; '.join(forecast.advice())}"
             )
 
-        needed_s = self._least_share * forecast.cycle_s
+        needed_s = self._min_cycle_share * forecast.cycle_s
         left_s = self._training_deadline.seconds_left
         if needed_s > left_s:
             raise RunStopped(
@@ -228,7 +238,7 @@ class Pipeline:
         return raft.count_cycle_prompts(tasks) * raft.samples_per_prompt
 
     @property
-    def _least_share(self) -> float:
+    def _min_cycle_share(self) -> float:
         """The share of a cycle that must fit in the time left: all of it, unless the run can stop between updates."""
         raft = self._config.raft
         is_single_update = raft.prompts_per_update == "all" or raft.whole_cycle_setting
@@ -263,7 +273,7 @@ class Pipeline:
             self._steps.run(FINE_TUNE_STEP, "sft", "train", "--config", folder.sft_settings, *deadline.format_option())
             with allow_failure():
                 self._measure_validation(Measurement.VALIDATION_FINE_TUNED, "--model", folder.sft)
-            if self._fine_tuning_passes(0):
+            if self._fine_tuning_passes(min_gain=0):
                 from_sft = self._config.with_values({"model.name": None, "sft_checkpoint": str(folder.sft)})
                 write_settings(folder.raft_settings, from_sft)
         return folder.raft_settings if folder.raft_settings.exists() else folder.settings
@@ -283,7 +293,7 @@ class Pipeline:
         experiment = self._experiment
         cycles = self._folder.list_cycles()
         raft_gained = bool(cycles) and RunFolder.read(folder.run).best.cycle > 0
-        has_gained = {folder.run: raft_gained, folder.sft: self._fine_tuning_passes(1)}
+        has_gained = {folder.run: raft_gained, folder.sft: self._fine_tuning_passes(min_gain=1)}
         choice = self._choose([stage for stage, gained in has_gained.items() if gained])
         best_model = choice.locate_model(folder)
 
@@ -298,7 +308,8 @@ class Pipeline:
             self._ordinary.measure_end(best_model)
         stop_engine_server()  # the export needs the memory, and no Ray
 
-        results = {name: result for name in Measurement if (result := experiment.read(name))}
+        stored_results = {name: experiment.read(name) for name in Measurement}
+        results = {name: result for name, result in stored_results.items() if result}
         if reported in results:
             result_files = map(folder.locate_result, (Measurement.START, reported))
             with allow_failure(), self._steps.limit_time(None):
@@ -323,7 +334,8 @@ class Pipeline:
 
         last_cycle = max((int(model.name.split("_")[1]) for model in folder.list_cycles()), default=0)
         training_state = {"cycles": last_cycle, "stages": [stage.name for stage in stages]}
-        if checkpoints := sorted(model.name for model in folder.run.glob("cycle_*_at_*/")):
+        checkpoints = sorted(model.name for model in folder.run.glob("cycle_*_at_*/"))
+        if checkpoints:
             training_state["checkpoints"] = checkpoints
         stored = read_json_object(folder.choice)
         has_trained_further = stored.get("trained", training_state) != training_state

@@ -77,9 +77,9 @@ class Plan:
         return own_answers * speed.task_s + ordinary_answers * speed.ordinary_task_s + fixed_s
 
 
-LARGEST = Plan(200, 80, 40, 40, 120)
-SMALLEST = Plan(12, 8, 8, 8, 16, has_few_shot=False)
-UNPLANNED = Plan(200, 80, 40, 0, 0)
+LARGEST = Plan(held_out=200, validation=80, ordinary_reported=40, ordinary_validation=40, replay=120)
+SMALLEST = Plan(held_out=12, validation=8, ordinary_reported=8, ordinary_validation=8, replay=16, has_few_shot=False)
+UNPLANNED = Plan(held_out=200, validation=80, ordinary_reported=40, ordinary_validation=0, replay=0)
 """The plan of a folder that was started without one. It has no replay."""
 
 
@@ -106,7 +106,9 @@ def _scale_plan(share: float, tasks: int) -> Plan:
     """Return `share` of the largest plan, but no less than the smallest, as far as the available tasks allow."""
 
     def scale(name: str, available: float = math.inf) -> int:
-        return math.ceil(min(available, max(getattr(SMALLEST, name), share * min(available, getattr(LARGEST, name)))))
+        largest: float = min(available, getattr(LARGEST, name))
+        wanted: float = max(getattr(SMALLEST, name), share * largest)
+        return math.ceil(min(available, wanted))
 
     return Plan(
         held_out=scale("held_out", HELD_OUT_SHARE * tasks),

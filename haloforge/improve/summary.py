@@ -91,12 +91,19 @@ def format_table(results: Mapping[Measurement, Result], trained: Collection[str]
     for kind in list_kinds(before):
         ids = {id_ for id_, problem in before["problems"].items() if problem["category"] == kind}
         label = f"{kind} {len(ids)}" if kind in trained else f"{kind} {len(ids)} (not trained on)"
-        outcomes = (stage["problems"] for stage in stages.values())
-        rows[label] = [sum(bool(by_id[id_]["greedy"]) for id_ in ids & by_id.keys()) for by_id in outcomes]
+        rows[label] = [_count_solved_among(stage, ids) for stage in stages.values()]
 
     table: dict[str, Iterable[object]] = {"solved of": stages, **rows}
     width = max(map(len, table))
-    return [name.ljust(width) + "".join(f"{cell:>12}" for cell in cells) for name, cells in table.items()]
+    lines = []
+    for name, cells in table.items():
+        aligned_cells = "".join(f"{cell:>12}" for cell in cells)
+        lines.append(name.ljust(width) + aligned_cells)
+    return lines
+
+
+def _count_solved_among(result: Result, ids: Collection[str]) -> int:
+    return sum(bool(problem["greedy"]) for id_, problem in result["problems"].items() if id_ in ids)
 
 
 def describe_harms(choice: Choice) -> str:

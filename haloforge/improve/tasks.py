@@ -75,7 +75,8 @@ class TaskMaker:
         folder = self.folder
         n_train = count_rows(folder.train)
         n_held_out = count_rows(folder.held_out)
-        if min(n_train, n_held_out) < MIN_TASKS or (folder.validation.exists() and not count_rows(folder.validation)):
+        has_empty_validation = folder.validation.exists() and not count_rows(folder.validation)
+        if min(n_train, n_held_out) < MIN_TASKS or has_empty_validation:
             offer = offer_sets(languages_of(read_prompts(self._tasks)))
             raise BadInput(
                 f"{self.source} gives {n_train} tasks to train on and {n_held_out} unrelated ones to evaluate on; "
@@ -87,7 +88,8 @@ class TaskMaker:
             write_sql_tasks(self.source, self.database, self._tasks, self.config.allow_weak)
         elif self.source.is_dir():
             self._mine_a_few(max(FIRST_TASKS, count_rows(self._tasks)))  # a lower limit would discard tasks
-        if (count := count_rows(self._tasks)) < FIRST_TASKS - 2:  # the split will refuse them
+        count = count_rows(self._tasks)
+        if count < FIRST_TASKS - 2:  # the split will refuse them
             return planning.UNPLANNED
 
         self._check_run()
@@ -95,7 +97,8 @@ class TaskMaker:
         planning.require_time(speed, count, *self._divide_time())
         if self.source.is_dir():
             learnable = max(defaults.MIN_MINED_TASKS, planning.count_learnable_tasks(speed, self.duration_s))
-            self._mine_for_a_while(max(count, min(learnable, defaults.choose_mining_size(self.duration_s)[0])))
+            max_tasks, _ = defaults.choose_mining_size(self.duration_s)
+            self._mine_for_a_while(max(count, min(learnable, max_tasks)))
 
         plan = planning.make_plan(speed, count_rows(self._tasks), *self._divide_time())
         sizes = (
@@ -106,9 +109,8 @@ class TaskMaker:
 
     def _check_run(self) -> None:
         """Run the training job's checks now, not after all evaluations. More tasks may still be mined afterwards."""
-        user_sets = (
-            {} if (configured_sets := self.config.evaluation.prompts) == self.folder.validation_set else configured_sets
-        )
+        configured_sets = self.config.evaluation.prompts
+        user_sets = {} if configured_sets == self.folder.validation_set else configured_sets
         values = {
             "prompts": str(self._tasks),
             "evaluation.prompts": user_sets,
@@ -128,7 +130,8 @@ class TaskMaker:
 
     def _mine_a_few(self, limit: int) -> None:
         """Mine the first tasks. If the model's default kinds yield too few, mine all kinds."""
-        self._mine("make a few tasks", limit, kinds := self._choose_kinds())
+        kinds = self._choose_kinds()
+        self._mine("make a few tasks", limit, kinds)
         if count_rows(self._tasks) < FIRST_TASKS and not self.kinds and kinds != KIND_NAMES:
             self._mine(ALL_KINDS_STEP, limit, KIND_NAMES)
 

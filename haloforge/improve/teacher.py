@@ -35,16 +35,8 @@ def ask_teacher(
         task_s = (1 + samples) * measured_s / count_rows(folder.held_out)
         count = max(1, int(SEARCH_SHARE * deadline.seconds_left / task_s))
         write_prompts(tried_file, sorted(tasks, key=lambda task: bool(add_solution(task).reference))[:count])
-    search_options = (
-        "--config",
-        folder.settings,
-        "--prompts",
-        tried_file,
-        "--samples",
-        str(samples),
-        "--output",
-        result_file,
-    )
+    file_options = ("--config", folder.settings, "--prompts", tried_file)
+    search_options = (*file_options, "--samples", str(samples), "--output", result_file)
     steps.run("find unsolved tasks", "benchmark", "run", *search_options)
 
     problems = read_result(result_file)["problems"]
@@ -55,13 +47,5 @@ def ask_teacher(
         if dict(pairwise(options)).get("--backend") == "local":
             release_engine()
         deadline_options = Deadline.after(TEACHER_SHARE * deadline.seconds_left).format_option()
-        steps.run(
-            "ask the teacher",
-            "data",
-            "answer",
-            unsolved_file,
-            *options,
-            *deadline_options,
-            "--output",
-            folder.teacher_answers,
-        )
+        answer_options = (*options, *deadline_options, "--output", folder.teacher_answers)
+        steps.run("ask the teacher", "data", "answer", unsolved_file, *answer_options)

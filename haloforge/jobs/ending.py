@@ -30,22 +30,25 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
 
     # The verdict, and what happened during the run.
     lines = [f"{finding.word}: {finding.reason}"]
-    if state != "running" and (cause := _explain(run, config, finding, samples)):
+    cause = None if state == "running" else _explain(run, config, finding, samples)
+    if cause:
         lines.append(f"likely cause: {cause}")
-    if by_node := [f"{count} by {node}" for node, count in _count_verdicts(run).most_common()]:
+    by_node = [f"{count} by {node}" for node, count in _count_verdicts(run).most_common()]
+    if by_node:
         lines.append(f"training samples verified: {', '.join(by_node)}")
     log_file = run.path / LOG_FILE
-    if log_file.is_file() and (restarts := log_file.read_bytes().count(RESTART_NOTICE.encode())):
+    restarts = log_file.read_bytes().count(RESTART_NOTICE.encode()) if log_file.is_file() else 0
+    if restarts:
         lines.append(f"restarts after a failure: {restarts}; their causes are in {log_file}")
     if rollbacks := statistics["rollbacks"]:
         lines.append(f"rolled back to the best checkpoint: {len(rollbacks)}×, last because {rollbacks[-1]['reason']}")
 
     # The model, and the commands to go on with.
     lines += _describe_model(run)
-    can_go_on = not report.has_given_up(statistics)
-    if can_go_on and state == "stopped":
+    can_continue = not report.has_given_up(statistics)
+    if can_continue and state == "stopped":
         lines.append(f"continue: {format_continuation(statistics, launch, run.path)}")
-    elif can_go_on and state == "finished" and any(report.list_trained(statistics)):
+    elif can_continue and state == "finished" and any(report.list_trained(statistics)):
         options = ["--cycles", str(statistics["cycles"][-1]["cycle"] + 2)]
         if config.get("early_stopping", {}).get("enabled"):  # it would end the run again at once
             options += ["--set", "early_stopping.enabled=false"]
@@ -61,11 +64,9 @@ def _explain(run: RunFolder, config: dict[str, Any], finding: findings.Finding, 
 
     if trained_flags and not any(trained_flags):
         return advice.explain_no_training(run.statistics)
-    if (
-        trained_flags
-        and finding.word in (findings.TOO_FEW, findings.NOT_MEASURED)
-        and finding.tasks < advice.FEW_HELD_OUT
-    ):
+
+    is_inconclusive = finding.word in (findings.TOO_FEW, findings.NOT_MEASURED)
+    if trained_flags and is_inconclusive and finding.tasks < advice.FEW_HELD_OUT:
         has_file = bool(config.get("evaluation", {}).get("prompts"))
         return f"{advice.explain_few_held_out(finding.tasks, len(samples.tasks.rows), has_file)} (in a new run)"
     if finding.word in (findings.WORSE, findings.NO_CHANGE, findings.NO_GAIN):
@@ -83,10 +84,15 @@ def _count_verdicts(run: RunFolder) -> Counter[str]:
         entry["cycle"]: entry["verified_by"] for entry in run.statistics["cycles"] if "verified_by" in entry
     }
     rows = run.rows(max(counts_by_cycle, default=0) + 1, TRAINING_FILES.verdicts).read()
-    open_cycle_counts = Counter(
-        row["metadata"]["node"] for row in rows if "node" in row["metadata"] and not row.get("cached")
-    )
+    uncached_metadata = (row["metadata"] for row in rows if not row.get("cached"))
+    open_cycle_counts = Counter(metadata["node"] for metadata in uncached_metadata if "node" in metadata)
     return sum(map(Counter, counts_by_cycle.values()), open_cycle_counts)
+
+
+def _was_served_merged(run: RunFolder) -> bool:
+    """Whether the engine got merged weights, because vLLM cannot serve this run's adapter."""
+    sync_checks = (entry["swap"]["proof"] for entry in run.statistics["cycles"] if "swap" in entry)
+    return any(check.get("decided_by", "").startswith("merged") for check in sync_checks if check)
 
 
 def _describe_model(run: RunFolder) -> Iterator[str]:
@@ -101,9 +107,9 @@ def _describe_model(run: RunFolder) -> Iterator[str]:
         best_name = report.name_best(statistics) if best else "0, the starting model"
         yield f"model: {model} (best cycle: {best_name}{adapter})"
         yield report.describe_references(statistics)
-        proofs = (entry["swap"]["proof"] or {} for entry in statistics["cycles"] if "swap" in entry)
-        if not (is_adapter and any(proof.get("decided_by", "").startswith("merged") for proof in proofs)):
-            yield f"use: {format_serve_command(model)}"  # vLLM can serve a merged-only adapter only after its export
+        needs_export = is_adapter and _was_served_merged(run)
+        if not needs_export:
+            yield f"use: {format_serve_command(model)}"
         yield f"export: {format_command('haloforge', 'export', model.parent)}"
     elif any(trained_flags):
         yield f"there is no final_model yet; {report.describe_references(statistics)}"

@@ -62,7 +62,8 @@ def run_with_restarts(attempt: Callable[[RunWatch], Coroutine[Any, Any, _T]], fo
         try:
             return asyncio.run(attempt(watch))
         except (errors.ProcessLost, ExceptionGroup) as e:
-            if not isinstance(lost := errors.find_first_error(e), errors.ProcessLost):
+            lost = errors.find_first_error(e)
+            if not isinstance(lost, errors.ProcessLost):
                 raise
         failures.add(str(lost))
 
@@ -78,11 +79,15 @@ def keep_going(build_command: Callable[[bool], Sequence[str]], folder: Path) -> 
     """
     watch = RunWatch(folder, patience=PARENT_PATIENCE)
     failures = FailureCount(folder)
-    while (code := run_child(build_command(watch.has_begun()), watch.hangs)) not in FINAL_EXITS:
+    while True:
+        code = run_child(build_command(watch.has_begun()), watch.hangs)
+        if code in FINAL_EXITS:
+            return code
+
         # The child creates the log once it has found that it may write into the folder.
-        with log_to_file(folder / LOG_FILE) if (folder / LOG_FILE).exists() else nullcontext():
+        log_file = folder / LOG_FILE
+        with log_to_file(log_file) if log_file.exists() else nullcontext():
             failures.add(watch.take_cause(code))
-    return code
 
 
 class FailureCount:
@@ -163,7 +168,10 @@ class RunWatch(ProgressListener):
         self._stage = stage
 
     def tick(self) -> None:
-        if self._timeout and not self._stall and self._stands_still(self._stage.record() if self._stage else {}):
+        if not self._timeout or self._stall:
+            return
+        record = self._stage.record() if self._stage else {}
+        if self._stands_still(record):
             self._timeout.reschedule(0)
 
     def has_stalled(self) -> bool:
@@ -215,7 +223,8 @@ class RunWatch(ProgressListener):
         stall = self._stall
         self._stall = None
         self._begin_attempt()
-        self._patience *= PATIENCE_GROWTH if stall else 1
+        if stall:
+            self._patience *= PATIENCE_GROWTH
         return stall
 
     def take_cause(self, code: int) -> str:

@@ -178,9 +178,8 @@ async def _train_on_ray(
             log.info("step %d: %s", row["step"], figures)
 
         start = await ensure_trained(prepared.start, cluster, replace(placement, ranks=1), progress)
-        job = build_sft_job(
-            config, start, prepared.rows, placement.threads, deadline.seconds_left if deadline else None
-        )
+        seconds_left = deadline.seconds_left if deadline else None
+        job = build_sft_job(config, start, prepared.rows, placement.threads, seconds_left)
         with progress.during(Stage("train", unit="steps")) as stage:
             report = await train_in_actor(
                 cluster,

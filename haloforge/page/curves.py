@@ -25,7 +25,11 @@ Point = tuple[float, float, float, float]
 def compute_interval(share: float, half: float | None, tasks: int | None) -> tuple[float, float]:
     """Return the ends of a share's 95% interval: by its stored half width, or else Wilson's if the tasks are known."""
     half = half or 0.0
-    low, high = compute_wilson_interval(share, tasks) if tasks and not half else (share - half, share + half)
+    if tasks and not half:
+        low, high = compute_wilson_interval(share, tasks)
+    else:
+        low = share - half
+        high = share + half
     return max(0.0, low), min(1.0, high)
 
 
@@ -82,7 +86,8 @@ def _find_position(entry: CheckpointEntry) -> float:
 
 def list_training_curves(cycles: Sequence[CycleEntry]) -> dict[str, list[Point]]:
     """Return the rates among each cycle's samples. They are counted, not estimated, so intervals have no width."""
-    rewards = [_make_point(entry["cycle"], mean) for entry in cycles if (mean := entry.get("mean_reward")) is not None]
+    mean_rewards = {entry["cycle"]: entry.get("mean_reward") for entry in cycles}
+    rewards = [_make_point(cycle, mean) for cycle, mean in mean_rewards.items() if mean is not None]
     if rewards:
         return {"mean reward": rewards}
 
@@ -90,13 +95,16 @@ def list_training_curves(cycles: Sequence[CycleEntry]) -> dict[str, list[Point]]
     for entry in cycles:
         if entry.get("verified"):
             violations = entry["statuses"].get(VIOLATION, 0) / entry["verified"]
-            shares = entry.get("pass_rate"), entry.get("compile_rate"), violations
-            for name, share in zip(curves, shares, strict=True):
+            shares = {"solved": entry.get("pass_rate"), "compiled": entry.get("compile_rate"), "violations": violations}
+            for name, share in shares.items():
                 if share is not None:
                     curves[name].append((entry["cycle"], share, share, share))
     return curves
 
 
 def list_times(cycles: Sequence[CycleEntry]) -> dict[str, Any]:
-    rows = [(entry["cycle"], [entry.get("seconds", {}).get(stage, 0.0) for stage in STAGES]) for entry in cycles]
+    rows = []
+    for entry in cycles:
+        seconds = entry.get("seconds", {})
+        rows.append((entry["cycle"], [seconds.get(stage, 0.0) for stage in STAGES]))
     return {"stages": list(STAGES.values()), "cycles": rows}

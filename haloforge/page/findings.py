@@ -33,7 +33,7 @@ class Side(NamedTuple):
     statistics: Statistics
     samples: SampleIndex
     checkpoint: Checkpoint
-    words: str
+    label: str
     """The side's label in a sentence, such as "before training"."""
 
     def find_greedy(self) -> dict[tuple[str, int], int]:
@@ -75,7 +75,7 @@ def compare_sides(first: Side, second: Side, sets: Collection[str] = ()) -> Find
         wanted_groups = {name_group(name) for name in sets}
         pairs = [pair for pair in pairs if second.samples.tasks.rows[pair.task].group in wanted_groups]
     if not pairs:
-        return Finding(NOT_MEASURED, f"no held-out task has a verdict both {first.words} and {second.words}.")
+        return Finding(NOT_MEASURED, f"no held-out task has a verdict both {first.label} and {second.label}.")
 
     pairs.sort()
     scores_before = make_scores(first.samples.rows[pair.before].score for pair in pairs)
@@ -95,15 +95,12 @@ def compare_sides(first: Side, second: Side, sets: Collection[str] = ()) -> Find
     p_value = "p < 0.0001" if gain.p_value < 1e-4 else f"p = {gain.p_value:.3g}"
     tasks = f"{len(pairs):,} held-out tasks"
     if has_reward_function(second.statistics):
-        figures = f"the mean reward on {tasks} is {scores_after.mean():.3f} {second.words}, {scores_before.mean():.3f}"
+        figures = f"the mean reward on {tasks} is {scores_after.mean():.3f} {second.label}, {scores_before.mean():.3f}"
     else:
-        figures = f"{scores_after.mean():.0%} of {tasks} are solved {second.words}, {scores_before.mean():.0%}"
-    reason = (
-        f"{figures} {first.words}; "
-        f"{len(won)} won and {len(lost)} lost is {'significant' if gain.is_significant else 'not significant'} "
-        f"({p_value}{group_note})."
-    )
-    return Finding(word, reason, (first.words, second.words), won, lost, len(pairs))
+        figures = f"{scores_after.mean():.0%} of {tasks} are solved {second.label}, {scores_before.mean():.0%}"
+    significance = "significant" if gain.is_significant else "not significant"
+    reason = f"{figures} {first.label}; {len(won)} won and {len(lost)} lost is {significance} ({p_value}{group_note})."
+    return Finding(word, reason, sides=(first.label, second.label), won=won, lost=lost, tasks=len(pairs))
 
 
 def _find_groups(side: Side, pairs: Collection[Change]) -> Groups:

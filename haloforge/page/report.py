@@ -55,9 +55,8 @@ def _pack_texts(runs: Sequence[WatchedRun]) -> Iterator[str]:
         for kind, index in run.indexes.items():
             numbers = range(len(index.rows))
             for part, start in enumerate(numbers[::TEXTS_PER_PART]):
-                yield _pack(
-                    f"{kind}-{run_number}-{part}", [*map(index.read_texts, numbers[start : start + TEXTS_PER_PART])]
-                )
+                texts = [index.read_texts(number) for number in numbers[start : start + TEXTS_PER_PART]]
+                yield _pack(f"{kind}-{run_number}-{part}", texts)
 
 
 def _pack(name: str, value: Any) -> str:

@@ -60,7 +60,8 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         calls = self.server.calls.by_name
-        if (name := self._admit([*calls])) is None:
+        name = self._admit(list(calls))
+        if name is None:
             return
         try:
             length = max(0, int(self.headers.get("Content-Length", 0)))

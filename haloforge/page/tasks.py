@@ -62,7 +62,17 @@ class TaskIndex:
         held_out = group != TRAINING_GROUP
         prompt = row["prompt"]
         title = " ".join(prompt.strip()[:TITLE_CHARACTERS].split())
-        details = (row.get("kind", ""), row.get("language", ""), row.get("has_checks"))
+        task = TaskRow(
+            id=id_,
+            title=title,
+            group=group,
+            held_out=held_out,
+            kind=row.get("kind", ""),
+            language=row.get("language", ""),
+            has_checks=row.get("has_checks"),
+            checksum=zlib.crc32(prompt.encode(errors="replace")),
+        )
+
         self._numbers[id_, held_out] = len(self.rows)
         self._places.append(place)
-        self.rows.append(TaskRow(id_, title, group, held_out, *details, zlib.crc32(prompt.encode(errors="replace"))))
+        self.rows.append(task)

@@ -47,9 +47,7 @@ def make_update(runs: Sequence[WatchedRun], known: Sequence[dict[str, int]]) -> 
 
     update: dict[str, Any] = {}
     if any(run.edition != browser_state.edition for run, browser_state in pairs):
-        update["comparisons"] = [
-            [None if other is run else asdict(_compare_runs(other, run)) for other in runs] for run in runs
-        ]
+        update["comparisons"] = [_compare_with_each(run, runs) for run in runs]
 
     update["runs"] = [_collect_news(run, browser_state) for run, browser_state in pairs]
     update["more"] = any(
@@ -59,15 +57,20 @@ def make_update(runs: Sequence[WatchedRun], known: Sequence[dict[str, int]]) -> 
 
 
 def _collect_news(run: WatchedRun, browser_state: Known) -> dict[str, Any]:
-    counts = len(run.samples.tasks.rows), min(len(run.samples.rows), browser_state.next_end)
+    sample_count = min(len(run.samples.rows), browser_state.next_end)
+    known = Known(run.reading, run.edition, tasks=len(run.samples.tasks.rows), samples=sample_count)
     return {
         "name": run.name,
-        "known": asdict(Known(run.reading, run.edition, *counts)),
+        "known": asdict(known),
         "now": run.describe_now(),
         "summary": None if browser_state.edition == run.edition else run.summary,
         "tasks": run.samples.tasks.rows[browser_state.tasks :],
         "samples": run.samples.rows[browser_state.samples : browser_state.next_end],
     }
+
+
+def _compare_with_each(run: WatchedRun, runs: Sequence[WatchedRun]) -> list[dict[str, Any] | None]:
+    return [None if other is run else asdict(_compare_runs(other, run)) for other in runs]
 
 
 def _compare_runs(other: WatchedRun, run: WatchedRun) -> Finding:

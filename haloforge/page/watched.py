@@ -113,15 +113,13 @@ class WatchedRun:
         """Read the status. Statistics and settings are reread only if changed; progress.json changes all the time."""
         driver = find_driver(self.folder)
         stamps = [driver, *(read_stamp(self.folder / name) for name in (STATISTICS_FILE, CONFIG_FILE))]
-        if self._status is None or self._last_stamps != (
-            stamps,
-            self.samples.get_held_out_stamps(self.summary["measured"]),
-        ):
+        held_out_stamps = self.samples.get_held_out_stamps(self.summary["measured"])
+        if self._status is None or self._last_stamps != (stamps, held_out_stamps):
             self._status = read_status(self.folder, count_rows=False)
             self.statistics = statistics = self._status.statistics
             self.samples.all_have_checks = list_criteria(statistics) == {"passed"}
-            # earlier releases stored secrets in the config
-            note_secrets(config := RunFolder(self.folder).read_config() or {})
+            config = RunFolder(self.folder).read_config() or {}
+            note_secrets(config)  # earlier releases stored secrets in the config
             self.summary = summarise_run(statistics, config, self.samples)
             self.edition += 1
             self._last_stamps = (stamps, self.samples.get_held_out_stamps(self.summary["measured"]))
@@ -156,12 +154,21 @@ def describe_status(status: RunStatus) -> Now:
     if len(warnings) > MAX_WARNINGS:
         warnings[MAX_WARNINGS:] = [f"{len(warnings) - MAX_WARNINGS} earlier warnings are in {description['log']}"]
     can_stop = can_stop_here(status.folder)
-    return Now(status.state, status.headline, [*filter(None, lines)], share, warnings, can_stop, _suggest(status))
+    return Now(
+        status.state,
+        status.headline,
+        lines=[line for line in lines if line],
+        share=share,
+        warnings=warnings,
+        can_stop=can_stop,
+        command=_suggest(status),
+    )
 
 
 def _suggest(status: RunStatus) -> tuple[str, str] | None:
-    if status.holder and (line := format_stop_command(status.holder)):
-        return "To stop it", line
+    stop_command = format_stop_command(status.holder) if status.holder else None
+    if stop_command:
+        return "To stop it", stop_command
     if status.state == "stopped" and not has_given_up(status.statistics):
         return "To continue", status.format_continuation()
     return None

@@ -56,9 +56,8 @@ def format_counts(stage: Mapping[str, Any]) -> str:
 
     parts = [f"trained {stage['trained']}{total_suffix}"] if "trained" in stage else []
     if stage["total"] is not None or stage["done"]:
-        parts.append(
-            f"{'verified' if counts_samples else stage['unit'].removesuffix('s')} {stage['done']}{total_suffix}"
-        )
+        label = "verified" if counts_samples else stage["unit"].removesuffix("s")
+        parts.append(f"{label} {stage['done']}{total_suffix}")
     if "found" in stage:
         parts.append(f"tasks {stage['found']}")
 
@@ -73,8 +72,10 @@ def format_counts(stage: Mapping[str, Any]) -> str:
 
     if counts_samples and stage["total"] is not None and stage["cycle"] is not None:
         parts.append(f"generated {stage['drawn']}")
-    if (rate := stage["rate"]) is not None:
-        parts.append(f"{rate:{'.1f' if rate >= 0.1 else '.1g'}} {stage['unit']}/s")
+    rate = stage["rate"]
+    if rate is not None:
+        precision = ".1f" if rate >= 0.1 else ".1g"
+        parts.append(f"{rate:{precision}} {stage['unit']}/s")
     if stage["tokens_per_s"] is not None:
         parts.append(f"{stage['tokens_per_s']:.0f} tokens/s")
     return ", ".join([*parts, format_duration(stage["seconds"])])
@@ -143,12 +144,12 @@ class LogLines(ProgressListener):
         self._level = level
         self._clock = clock
         self._stage: Stage | None = None
-        self._said = 0.0
+        self._logged_at = 0.0
         self._position: object = None
 
     def begin(self, stage: Stage) -> None:
         self._stage = stage
-        self._said = self._clock()
+        self._logged_at = self._clock()
         self._position = stage.position
         unit = stage.unit.removesuffix("s") if stage.total == 1 else stage.unit
         total = f": {stage.total} {unit}" if stage.total is not None else ""
@@ -158,19 +159,19 @@ class LogLines(ProgressListener):
     def tick(self) -> None:
         if self._stage is not None:
             interval = WAITING_LINE_EVERY_S if self._stage.position == self._position else LINE_EVERY_S
-            if self._clock() - self._said >= interval:
-                self._say(self._stage)
+            if self._clock() - self._logged_at >= interval:
+                self._log_counts(self._stage)
 
     def end(self, stage: Stage) -> None:
         if stage.total is not None:
-            self._say(stage)
+            self._log_counts(stage)
         self._stage = None
 
     def close(self, how: str) -> None:
         self._stage = None
 
-    def _say(self, stage: Stage) -> None:
-        self._said = self._clock()
+    def _log_counts(self, stage: Stage) -> None:
+        self._logged_at = self._clock()
         self._position = stage.position
         record = stage.record()
         log.log(self._level, "%s: %s", format_title(record), format_counts(record))

@@ -142,9 +142,14 @@ def summarise_error(error: BaseException) -> str:
         return "interrupted"
     if isinstance(error, Terminated):
         return "terminated"
-    kind = [] if isinstance(error, HaloforgeError) or type(error) is Exception else [type(error).__name__]
+
+    type_name = type(error).__name__
     first_line = hide_secrets(str(error)).strip().partition("\n")[0]
-    return escape_control_characters(": ".join(filter(None, [*kind, first_line]))) or type(error).__name__
+    if not first_line:
+        return type_name
+
+    is_self_explanatory = isinstance(error, HaloforgeError) or type(error) is Exception
+    return escape_control_characters(first_line if is_self_explanatory else f"{type_name}: {first_line}")
 
 
 def end_with(error: BaseException, debug: bool) -> NoReturn:

@@ -20,7 +20,7 @@ class TimeSheet:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._began = self._booked_until = clock()
-        self._going = Counter[Part]()
+        self._active = Counter[Part]()
         self._rest: Part | None = "start"
         self._seconds: dict[str, float] = {}
 
@@ -36,15 +36,15 @@ class TimeSheet:
 
     @contextmanager
     def spend(self, part: Part) -> Iterator[None]:
-        if not self._going[part]:
+        if not self._active[part]:
             self._book()
-        self._going[part] += 1
+        self._active[part] += 1
         try:
             yield
         finally:
-            if self._going[part] == 1:
+            if self._active[part] == 1:
                 self._book()
-            self._going[part] -= 1
+            self._active[part] -= 1
 
     def read(self) -> dict[str, float]:
         """The parts that took any time, and the wall clock."""
@@ -55,5 +55,7 @@ class TimeSheet:
     def _book(self) -> None:
         since = self._booked_until
         self._booked_until = self._clock()
-        if part := next((part for part in PARTS if self._going[part]), self._rest):
+        active_parts = (part for part in PARTS if self._active[part])
+        part = next(active_parts, self._rest)
+        if part:
             self._seconds[part] = self._seconds.get(part, 0.0) + self._booked_until - since

@@ -20,7 +20,8 @@ MIN_LEAK_CHARACTERS = 40
 
 def drop_benchmark_tasks(prompts: Mapping[str, Task], file: str) -> dict[str, Task]:
     """Drop the prompts that are test tasks of a public benchmark. Raises BadInput if none is left."""
-    if benchmark_tasks := [prompt for prompt in prompts.values() if prompt.origin.is_measured]:
+    benchmark_tasks = [prompt for prompt in prompts.values() if prompt.origin.is_measured]
+    if benchmark_tasks:
         summary = f"prompts of {file} are test tasks of {benchmark_tasks[0].origin.set_name}"
         if len(benchmark_tasks) == len(prompts):
             raise BadInput(
@@ -46,7 +47,8 @@ def drop_leaks(
     ids = list(prompts)
     texts = [prompts[id_].subject for id_ in ids]
 
-    if leaks := find_leaks(texts, held_out_texts, one_author=True, skips_boilerplate=skips_boilerplate):
+    leaks = find_leaks(texts, held_out_texts, one_author=True, skips_boilerplate=skips_boilerplate)
+    if leaks:
         example = f"{ids[leaks[0].text_index]!r} resembles {leaks[0].measured_name!r} ({leaks[0].reason})"
         if len(leaks) == len(ids):
             raise BadInput(

@@ -60,7 +60,8 @@ def check_lengths(
             f"generation.max_model_len is {limit}, but {base_dir} has a context of {model_context} tokens: lower it"
         )
 
-    if has_images := bool(count_most_images(prompts)):
+    has_images = bool(count_most_images(prompts))
+    if has_images:
         require_vision_model(base_dir)
     tokenizer = load_tokenizer(base_dir, config.model.trust_remote_code, config.model.template)
     warn_of_unused_variables(tokenizer, config.model.chat_template_kwargs)
@@ -80,14 +81,16 @@ def check_lengths(
         images = ImageTokenCounter(base_dir, config.model.max_pixels, config.model.trust_remote_code)
         lengths = [n + images.count_extra_tokens(prompt.images) for prompt, n in zip(prompts, lengths, strict=True)]
 
-    long = [(p.id, n) for p, n in zip(prompts, lengths, strict=True) if room is not None and n > room]
-    if long:
-        listed = ", ".join(f"{id_} ({n} tokens)" for id_, n in long[:3])
-        raise BadInput(
-            f"{len(long)} of {len(prompts)} prompts are longer than the {room} tokens left for them (context {limit}, "
-            f"generation.max_new_tokens {generation.max_new_tokens}): {listed}{', …' if len(long) > 3 else ''}; "
-            "shorten or remove them, lower generation.max_new_tokens or raise generation.max_model_len"
-        )
+    if room is not None:
+        too_long = [(prompt.id, length) for prompt, length in zip(prompts, lengths, strict=True) if length > room]
+        if too_long:
+            listed = ", ".join(f"{id_} ({length} tokens)" for id_, length in too_long[:3])
+            more = ", …" if len(too_long) > 3 else ""
+            raise BadInput(
+                f"{len(too_long)} of {len(prompts)} prompts are longer than the {room} tokens left for them "
+                f"(context {limit}, generation.max_new_tokens {generation.max_new_tokens}): {listed}{more}; "
+                "shorten or remove them, lower generation.max_new_tokens or raise generation.max_model_len"
+            )
 
     first_prompt = prompts[0]
     ids = render_prompt(

@@ -85,7 +85,10 @@ class PreparedRun:
     @property
     def every_prompt(self) -> list[Task]:
         """The training prompts and the held-out ones together."""
-        return [*self.prompts.values(), *(p for group in self.held_out.values() for p in group.values())]
+        tasks = list(self.prompts.values())
+        for group in self.held_out.values():
+            tasks += group.values()
+        return tasks
 
     def without_prompts(self, reasons: dict[str, str]) -> PreparedRun:
         """A copy without these prompts. Raises BadInput if none are left."""
@@ -262,14 +265,15 @@ def drop_unusable_queries(
     Raises:
         BadInput: no prompt is left.
     """
-    if is_custom(config.verifier.type) or not any(
-        task.database for group in (prompts, *held_out.values()) for task in group.values()
-    ):
+    all_tasks = (task for group in (prompts, *held_out.values()) for task in group.values())
+    has_sql_tasks = any(task.database for task in all_tasks)
+    if is_custom(config.verifier.type) or not has_sql_tasks:
         return prompts
 
-    initial_ids = (
-        {row["id"] for row in RowFile(resumed / EXCERPTS_FILE).read() if not row["held_out"]} if resumed else set()
-    )
+    initial_ids: set[str] = set()
+    if resumed:
+        excerpts = RowFile(resumed / EXCERPTS_FILE).read()
+        initial_ids = {row["id"] for row in excerpts if not row["held_out"]}
     copies = config.verifier.args.get("copies", True) and not initial_ids
     verifier = SqlVerifier(copies=copies, memory_mb=config.limits.memory_mb, allow_weak=config.allow_weak)
     if initial_ids:

@@ -58,7 +58,14 @@ class ReferenceAnswers:
         prompt_ids, answer_ids = self.render(task)
         finish_reason = "stop" if len(answer_ids) <= request.max_new_tokens else "length"
         return Sample(
-            request.id, task.id, request.cycle, request.index, text, tuple(prompt_ids), tuple(answer_ids), finish_reason
+            id=request.id,
+            prompt_id=task.id,
+            cycle=request.cycle,
+            index=request.index,
+            text=text,
+            prompt_token_ids=tuple(prompt_ids),
+            token_ids=tuple(answer_ids),
+            finish_reason=finish_reason,
         )
 
 
@@ -67,7 +74,9 @@ def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str
     raft = config.raft
     is_demo = str(config.prompts).startswith(paths.BUILTIN_PREFIX)
     is_lone_control = raft.selection == "uniform" and not raft.control_of
-    if not raft.references or (raft.references == "auto" and (start.adapter_dir or is_demo or is_lone_control)):
+    is_off_by_default = start.adapter_dir or is_demo or is_lone_control
+    uses_references = not is_off_by_default if raft.references == "auto" else raft.references
+    if not uses_references:
         if raft.teacher_answers:
             log.warning("raft.teacher_answers has no effect here, unless you set raft.references to true")
         return None
@@ -82,7 +91,8 @@ def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str
         log.warning("raft.references has no effect, because no training task has both tests and a reference")
 
     references = ReferenceAnswers(texts, config, start.base_dir, bare_texts)
-    if reasoning_id := next((id_ for id_, text in texts.items() if shows_thought(text)), None):
+    reasoning_id = next((id_ for id_, text in texts.items() if shows_thought(text)), None)
+    if reasoning_id:
         # fail early if the chat template cannot render reasoning
         references.render(tasks[reasoning_id])
     return references if texts else None
@@ -116,7 +126,8 @@ def _read_teacher_answers(name: str, tasks: Mapping[str, Task]) -> dict[str, str
     for place, row in read_rows(paths.find_input(name, "raft.teacher_answers"), "raft.teacher_answers"):
         if not (row.get("id") and row.get("messages")):
             raise BadInput(f"{name}, {place}: expected a row of `haloforge data answer`, with id and messages")
-        if (id_ := str(row["id"])) in tasks:
+        id_ = str(row["id"])
+        if id_ in tasks:
             answers[id_] = parse_turns(row["messages"], "messages")[-1].text
     if not answers:
         raise BadInput(f"raft.teacher_answers is {name}, but none of its rows has the id of a training task")

@@ -1,4 +1,4 @@
-"""Reads the answers to ordinary tasks that training mixes in, so that the model does not forget them (`replay`)."""
+"""Reads the general-purpose examples that training mixes in, so that the model does not forget them (`replay`)."""
 
 from __future__ import annotations
 

@@ -182,6 +182,9 @@ def add_few_shot(prompts: Mapping[str, Task], few_shot: tuple[Turn, ...]) -> dic
     with_context = {
         id_: prompt if prompt.few_shot else replace(prompt, few_shot=few_shot) for id_, prompt in prompts.items()
     }
-    if id_ := next((id_ for id_, prompt in with_context.items() if prompt.few_shot and prompt.images), None):
-        raise BadInput(f"prompt {id_} has images, which do not go with few-shot context: leave out generation.few_shot")
+    for id_, prompt in with_context.items():
+        if prompt.few_shot and prompt.images:
+            raise BadInput(
+                f"prompt {id_} has images, which do not go with few-shot context: leave out generation.few_shot"
+            )
     return with_context

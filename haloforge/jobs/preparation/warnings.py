@@ -37,12 +37,15 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
     is_below_pass = raft.reward_threshold is not None and raft.reward_threshold < 1
     is_built_in = not is_custom(config.verifier.type)
     is_scored = any(task.is_scored for task in tasks)
+    keeps_only_passes = is_built_in and not raft.partial_credit and any(task.has_checks for task in tasks)
+
+    # Each rule is (whether it applies, the keys that then have no effect, the end of the warning).
     warn_of_idle_settings(
         config,
         *list_training_rules(config),
         *_list_verifier_rules(config),
         (
-            is_below_pass and is_built_in and not raft.partial_credit and any(task.has_checks for task in tasks),
+            is_below_pass and keeps_only_passes,
             "raft.reward_threshold",
             "on prompts with tests: only samples that pass every test are trained on; set raft.partial_credit: true "
             "to train on partly right ones too",
@@ -97,7 +100,8 @@ def _list_verifier_rules(config: RaftConfig) -> Iterator[Rule]:
 
 def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
     """Warn of a run that cannot show a gain, or cannot train on some tasks. Raises BadInput if it can train on none."""
-    if untrainable := [id_ for id_, task in prepared.prompts.items() if _is_only_parsed(config, task)]:
+    untrainable = [id_ for id_, task in prepared.prompts.items() if _is_only_parsed(config, task)]
+    if untrainable:
         problem = (
             f"{len(untrainable)} of {len(prepared.prompts)} tasks, such as {untrainable[0]!r}, can never be trained "
             "on: they have no tests, and in their language an answer without tests is only parsed. Give them `tests` "
@@ -126,7 +130,6 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
         log.warning("%s", explain_few_validation(len(prepared.validation)))
 
     # A user who names only a validation set and holds nothing out tests the model elsewhere, as `improve` does.
-    # Who names only a validation set and holds nothing out tests the model elsewhere, as `improve` does.
     tests_elsewhere = prepared.split["validation_set"] and config.evaluation.holdout == 0
     test_tasks = sum(map(len, prepared.test_sets.values()))
     if test_tasks < FEW_HELD_OUT and not tests_elsewhere:

@@ -70,7 +70,8 @@ class OutputFolder:
     @contextlib.contextmanager
     def hold(self, fresh: bool) -> Iterator[None]:
         """Keep the folder open while the block runs. If `fresh`, an earlier one is moved aside first."""
-        if fresh and (backup := self.set_aside()):
+        backup = self.set_aside() if fresh else None
+        if backup:
             log.info("--fresh: the earlier run is now %s", backup)
         with contextlib.closing(self):
             self.open()
@@ -180,9 +181,8 @@ class OutputFolder:
             has_other_entries = len(earlier_run) < len(list(folder.iterdir()))
 
             try:
-                # Move entry by entry if the folder itself has to stay: it has other files, is a link, or is in use as
-                # cwd.
-                if has_other_entries or self.path.is_symlink() or Path.cwd().is_relative_to(folder):
+                folder_must_stay = has_other_entries or self.path.is_symlink() or Path.cwd().is_relative_to(folder)
+                if folder_must_stay:
                     backup.mkdir()
                     for entry in earlier_run:
                         entry.rename(backup / entry.name)
@@ -210,7 +210,8 @@ class OutputFolder:
         text = (self.path / name).read_bytes()
         backup = self.path / f".{name}.spare"
         backup_text = backup.read_bytes() if backup.exists() else text
-        return (backup_text if backup_text.startswith(text.rstrip(b"\0")) else text).decode()
+        is_prefix_of_backup = backup_text.startswith(text.rstrip(b"\0"))
+        return (backup_text if is_prefix_of_backup else text).decode()
 
     def read_config(self) -> dict[str, Any] | None:
         """The resolved config that this run was started with, or None in a new folder."""
@@ -232,7 +233,10 @@ class OutputFolder:
 
     def require_same(self, before: Mapping[str, Any] | None, now: Mapping[str, Any]) -> None:
         """Raises BadInput, with the differences, if the folder was started with another identity (`before`)."""
-        if before is not None and (changed := list_differences(seal_secrets(before), now)):
+        if before is None:
+            return
+        changed = list_differences(seal_secrets(before), now)
+        if changed:
             raise BadInput(
                 f"{self.path} holds a run with other settings:\n  " + "\n  ".join(changed) + "\n"
                 "  use --fresh to move it aside, choose another --output, or use the settings that it was started with"
@@ -298,7 +302,8 @@ def resolve_config(
     folder = OutputFolder(paths.resolve_output(resolved.config.output_dir))
     if fresh and file:
         folder.require_inputs_stay([file])
-    if not fresh and (stored := folder.read_config()) is not None:
+    stored = None if fresh else folder.read_config()
+    if stored is not None:
         if set(stored) - set(kind.model_fields):
             raise BadInput(f"{folder.path} holds the results of another command; choose another --output")
         run_values = _read_earlier_values(kind, stored) | schema.find_changed_values(kind, stored)
@@ -326,8 +331,5 @@ def _drop_new_demo_values(values: Mapping[str, Any], stored: Mapping[str, Any]) 
 
 def _drop_decided_autos(values: Mapping[str, Any], run_values: Mapping[str, Any]) -> dict[str, Any]:
     """Drop each `auto` that the run has already resolved, so that the resolved value stays."""
-    return {
-        key: value
-        for key, value in values.items()
-        if not (key in DECIDED_KEYS and key in run_values and value == "auto")
-    }
+    decided = {key for key in DECIDED_KEYS if key in run_values and values.get(key) == "auto"}
+    return {key: value for key, value in values.items() if key not in decided}

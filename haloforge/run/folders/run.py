@@ -93,9 +93,11 @@ class RunFolder(OutputFolder):
         """Also lists a `final_model` that somebody has put in place of the run's symlink."""
         foreign = super().list_foreign_entries()
         model = self.path / "final_model"
-        if not foreign and has_content(model) and not model.is_symlink() and not self._is_copy_of_best(model):
-            return [model]
-        return foreign
+        if foreign:
+            return foreign
+
+        has_replaced_link = has_content(model) and not model.is_symlink()
+        return [model] if has_replaced_link and not self._is_copy_of_best(model) else []
 
     def _is_copy_of_best(self, model: Path) -> bool:
         """Whether a folder has the files of the best checkpoint, as after a copy of the run that followed links."""
@@ -202,7 +204,8 @@ class RunFolder(OutputFolder):
     def is_mid_cycle(self) -> bool:
         """Whether the run has opened a cycle that it has not completed."""
         complete = max((entry["cycle"] for entry in self.statistics["cycles"] if entry.get("complete")), default=-1)
-        return self.has_begun(complete + 1) or (complete < 0 and bool(self.statistics["cycles"]))
+        is_in_first_evaluation = complete < 0 and bool(self.statistics["cycles"])
+        return self.has_begun(complete + 1) or is_in_first_evaluation
 
     @property
     def is_unfinished(self) -> bool:

@@ -122,7 +122,8 @@ class SftFolder(OutputFolder):
 
         best = checkpoints.read_eval_history(chosen).best if chosen else None
         best_path = checkpoints.get_checkpoint_path(self.path, best[0]) if best else None
-        if best_path is not None and (reason := checkpoints.explain_incomplete(best_path)):
+        reason = checkpoints.explain_incomplete(best_path) if best_path else None
+        if best_path and reason:
             raise BadInput(
                 f"{chosen} needs the best checkpoint so far, {best_path.name}, but {reason}; resume from an earlier "
                 "checkpoint, or start again with --fresh"
@@ -139,7 +140,9 @@ class SftFolder(OutputFolder):
         if self.is_cut_short:  # the deadline's model stays usable until a new one replaces it
             kept.add(self.final_model)
 
-        for path in [path for path in self.path.iterdir() if OWN_FILES.fullmatch(path.name) and path not in kept]:
+        for path in list(self.path.iterdir()):
+            if path in kept or not OWN_FILES.fullmatch(path.name):
+                continue
             if path in complete_checkpoints:
                 log.warning("removed %s: the training continues from step %d", path, step)
             shutil.rmtree(path)

@@ -1,7 +1,7 @@
 """What raft_statistics.json and cycle_N_updates.jsonl hold, key by key.
 
 Stored keys keep the words of format 1: `swap` is the weight sync, `proof` its check, `help` the few-shot context and
-`openings` are prefills.
+`openings` are prefills. `clear_loss` is a significant regression, and `undone` a rollback.
 """
 
 from __future__ import annotations
@@ -306,7 +306,10 @@ def find_test_figures(statistics: Statistics, checkpoint: Checkpoint) -> HeldOut
     """Return the entry that has or will have a checkpoint's test figures. At a cycle's end, that is the cycle's."""
     if checkpoint.update:
         return find_checkpoint_entry(statistics, checkpoint) or {}
-    return next((entry for entry in statistics["cycles"] if entry["cycle"] == checkpoint.cycle), None) or {}
+    for entry in statistics["cycles"]:
+        if entry["cycle"] == checkpoint.cycle:
+            return entry
+    return {}
 
 
 def get_whole_figures(entry: HeldOutFigures) -> dict[str, Evaluation]:
@@ -336,5 +339,7 @@ def count_samples(statistics: Statistics, cycle: int, updates: Iterable[UpdateEn
     counts = {entry["cycle"]: entry.get("samples", 0) for entry in statistics["cycles"] if entry["cycle"] <= cycle}
     if updates is not None:
         counts[cycle] = sum(sum(update["prompts"].values()) for update in updates)
-    on_references = {entry["cycle"] for entry in statistics["cycles"] if "references" in entry}
-    return sum(count * (SAMPLES_PER_REFERENCE if number in on_references else 1) for number, count in counts.items())
+    sft_cycles = {entry["cycle"] for entry in statistics["cycles"] if "references" in entry}
+    for number in sft_cycles & counts.keys():
+        counts[number] *= SAMPLES_PER_REFERENCE
+    return sum(counts.values())

@@ -65,7 +65,8 @@ def find_driver(folder: Path, lock_name: str = LOCK_FILE) -> str | None:
 
 def format_stop_command(driver: str) -> str | None:
     """Return the shell command that stops a driver, or None if its name is not that of a process."""
-    if (match := _HOLDER.fullmatch(driver)) is None:
+    match = _HOLDER.fullmatch(driver)
+    if match is None:
         return None
     ssh = "" if match["host"] == socket.gethostname() else f"ssh {match['host']} "
     return f"{ssh}kill {match['pid']}"
@@ -98,13 +99,19 @@ def _interrupt(pid: int, lock: Path) -> bool:
             signum = _choose_signal(process)
         except OSError:
             return False
-        return _holds_lock(process, lock) and not ctypes.CDLL(None).syscall(_PIDFD_SEND_SIGNAL, handle, signum, None, 0)
+        if not _holds_lock(process, lock):
+            return False
+
+        error: int = ctypes.CDLL(None).syscall(_PIDFD_SEND_SIGNAL, handle, signum, None, 0)
+        return error == 0
 
 
 def _choose_signal(process: Path) -> int:
     """Choose SIGINT, or SIGTERM for a shell's background job, which ignores SIGINT. Both end a run cleanly."""
-    ignored_mask = int((process / "status").read_bytes().partition(b"\nSigIgn:")[2].split()[0], 16)
-    return int(signal.SIGTERM if ignored_mask >> (signal.SIGINT - 1) & 1 else signal.SIGINT)
+    _, _, after_label = (process / "status").read_bytes().partition(b"\nSigIgn:")
+    ignored_mask = int(after_label.split()[0], 16)
+    ignores_sigint = ignored_mask & (1 << (signal.SIGINT - 1))
+    return int(signal.SIGTERM if ignores_sigint else signal.SIGINT)
 
 
 def _holds_lock(process: Path, lock: Path) -> bool:

@@ -75,8 +75,6 @@ def _list_parts(task: Task) -> Iterator[tuple[str, str | None]]:
 
 
 def _shorten(text: str, max_characters: int) -> str:
-    return (
-        text
-        if len(text) <= max_characters
-        else f"{text[:max_characters]}\n… and {len(text) - max_characters:,} more characters"
-    )
+    if len(text) <= max_characters:
+        return text
+    return f"{text[:max_characters]}\n… and {len(text) - max_characters:,} more characters"

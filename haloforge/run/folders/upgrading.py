@@ -54,8 +54,10 @@ def upgrade_statistics(folder: Folder) -> None:
                 entry["validation"] = rate
 
             checkpoint = get_checkpoint(entry)
-            was_validated = folder.validation_rows(checkpoint)[1].path.exists() if has_validation_rows else figures
-            if was_validated or (checkpoint == get_best(folder.statistics) and statistics["best_cycle"] is not None):
+            _, verdicts = folder.validation_rows(checkpoint)
+            was_validated = verdicts.path.exists() if has_validation_rows else bool(figures)
+            is_selected = statistics["best_cycle"] is not None and checkpoint == get_best(statistics)
+            if was_validated or is_selected:
                 statistics["checkpoints"].append(entry)
 
     # If a deadline interrupted the start point's evaluation, it is validated when the run continues.
@@ -103,7 +105,8 @@ def _list_held_out(folder: Folder) -> dict[str, list[str]]:
         return sets
 
     names = next((list(entry["eval"]) for entry in folder.statistics["cycles"] if "eval" in entry), [])
-    answered = {row["prompt_id"] for row in folder.evaluation_rows(Checkpoint(0))[0].read()}
+    samples, _ = folder.evaluation_rows(Checkpoint(0))
+    answered = {row["prompt_id"] for row in samples.read()}
     return dict.fromkeys(names, sorted(answered))
 
 

@@ -104,7 +104,9 @@ class Checkpoints:
         update = newest["update"]
         samples = count_samples(self.folder.statistics, cycle.number, cycle.done[:update])
         is_due = self._is_due(samples)
-        if "undone" in newest or not self._is_new(samples) or not (is_due or is_ending):
+        has_new_weights = "undone" not in newest and self._is_new(samples)
+        is_wanted = is_due or is_ending
+        if not (has_new_weights and is_wanted):
             return
 
         weights = find_average(self.folder.update_adapter(cycle.number, update))
@@ -133,7 +135,8 @@ class Checkpoints:
         scheduled_entries = [
             entry for entry in self._entries if not entry.get("is_closing") and entry["samples"] <= samples
         ]
-        return None if scheduled_entries[-1].get("is_abandoned") else scheduled_entries[-1].get("clear_loss")
+        latest = scheduled_entries[-1]
+        return None if latest.get("is_abandoned") else latest.get("clear_loss")
 
     def go_back(self, healthy_before: float = np.inf) -> Checkpoint:
         """Roll back to the best checkpoint and return it. Call `store` to persist this."""
@@ -173,10 +176,10 @@ class Checkpoints:
             gain = estimate_gain(scores, lineage.start.scores, lineage.groups)
             entry |= {"gain": gain.mean, "error": gain.error}
 
-        loss = lineage.find_loss(look=len(self._list_validated_counts())) if is_due else None
-        if loss:
+        regression = lineage.find_loss(look=len(self._list_validated_counts())) if is_due else None
+        if regression:
             is_reward = has_reward_function(self.folder.statistics)
-            distance = f"{-loss.mean:.3g}" if is_reward else f"{-100 * loss.mean:.0f} points"
+            distance = f"{-regression.mean:.3g}" if is_reward else f"{-100 * regression.mean:.0f} points"
             entry["clear_loss"] = f"validation is {distance} below the best checkpoint"
 
         self.store()

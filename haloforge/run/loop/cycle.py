@@ -363,9 +363,8 @@ class Cycle:
             "log": [row for report in reports for row in report["log"]],
         }
 
-        with_entropy = [
-            update_report for update_report in reports if "entropy" in update_report
-        ]  # earlier releases did not measure it
+        # Earlier releases did not measure the entropy.
+        with_entropy = [update_report for update_report in reports if "entropy" in update_report]
         if with_entropy:
             report["entropy_before"] = with_entropy[0]["entropy_before"]
             report["entropy"] = fmean(update_report["entropy"] for update_report in with_entropy)

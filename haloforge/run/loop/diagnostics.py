@@ -142,7 +142,8 @@ def _read_compiled(folder: RunFolder, cycle: int) -> list[Row]:
 def _strip(row: Row) -> str:
     """Return the row's program without white space, and without comments and literals if its language has a lexer."""
     language = (row.get("metadata") or {}).get("language")
-    return "".join((mask_literals(row["code"], language) if language in LEXED_LANGUAGES else row["code"]).split())
+    code = mask_literals(row["code"], language) if language in LEXED_LANGUAGES else row["code"]
+    return "".join(code.split())
 
 
 def _find_shared_programs(rows: list[Row]) -> Iterator[str]:

@@ -17,8 +17,8 @@ from haloforge.run.loop.stopping import schedule_cycles, schedule_updates, stop_
 async def run_raft(run: RaftRun) -> Statistics:
     """Train until the last cycle or the deadline, test the best checkpoint, and return the run's statistics.
 
-    A cycle is one pass over the prompts, in updates of a few prompts each. In the first cycles, the tasks' references
-    may take the place of samples. Every stage writes its results to the run folder at once and continues from what is
+    A cycle is one pass over the prompts, in updates of a few prompts each. The first cycles may be SFT epochs on the
+    tasks' reference solutions. Every stage writes its results to the run folder at once and continues from what is
     there, so an interrupted run loses no sample and no verdict.
     """
     await run.resume()

@@ -71,7 +71,7 @@ class RaftRun:
     engines: Sequence[Generator] = ()
     """The individual engines, if `generator` is a group of them."""
     replay: Sequence[TrainingExample] = ()
-    """The answers to ordinary tasks that each update mixes in."""
+    """The general-purpose examples that each update mixes in."""
     references: References | None = None
     validation: Mapping[str, Task] = field(default_factory=dict)
     """The tasks that select the checkpoint. They may be one of the held-out sets."""

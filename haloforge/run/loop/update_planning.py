@@ -231,9 +231,9 @@ def _split_references(counts: Mapping[str, int], size: int, done: Sequence[Updat
 
     trained_ids = {id_ for group in finished for id_ in group}
     remaining_ids = [id_ for id_ in counts if id_ not in trained_ids]
-    return finished + [
-        dict.fromkeys(remaining_ids[first : first + size], 1) for first in range(0, len(remaining_ids), size)
-    ]
+    offsets = range(0, len(remaining_ids), size)
+    remaining_groups = [dict.fromkeys(remaining_ids[offset : offset + size], 1) for offset in offsets]
+    return finished + remaining_groups
 
 
 def _require_prompts(prompts: TrainingPrompts, groups: Sequence[Mapping[str, int]], control_of: Path) -> None:

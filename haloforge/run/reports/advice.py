@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -43,8 +44,8 @@ def explain_few_held_out(held_out: int, tasks: int, has_file: bool = False) -> s
     if has_file:
         remedy = "add tasks to evaluation.prompts"
     elif tasks >= 4 * ENOUGH_HELD_OUT:
-        # The share is rounded up to a whole percent.
-        remedy = f"--set evaluation.holdout={-(-100 * ENOUGH_HELD_OUT // tasks) / 100:g} holds out that many"
+        percent = math.ceil(100 * ENOUGH_HELD_OUT / tasks)
+        remedy = f"--set evaluation.holdout={percent / 100:g} holds out that many"
 
     noun = "task" if held_out == 1 else "tasks"
     return f"{held_out} held-out {noun} can detect {gain}; a gain of 10 points needs about {ENOUGH_HELD_OUT}: {remedy}"
@@ -82,7 +83,8 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
     if run.reference_cycles and not (is_raft_trained or run.best.cycle):
         return "SFT has not improved the validation score, and RAFT has not started: continue the run"
 
-    if is_worse and (rate := settings.get("training", {}).get("learning_rate")):
+    rate = settings.get("training", {}).get("learning_rate")
+    if is_worse and rate:
         return f"the learning rate is too high: try --learning-rate {rate / 3:.1g} (in a new run)"
 
     # Optimizer steps so far, including those of an unfinished cycle.
@@ -112,7 +114,8 @@ def _find_obstacle(updates: Sequence[UpdateEntry]) -> str | None:
         requested.update(update["prompts"])
         solved.update(update["solved"])
         skip_counts.update(update["left_out"])
-    if not (samples := requested.total()):
+    samples = requested.total()
+    if not samples:
         return None
 
     outcomes = {

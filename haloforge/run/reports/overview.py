@@ -103,7 +103,7 @@ class Overview(ProgressListener):
 
 
 def format_rates(folder: RunFolder) -> str:
-    """Format the greedy rates of the selected model and the start: on all held-out tasks, or else in validation."""
+    """Format the greedy rates before and after training: on all held-out tasks, or else in validation."""
     statistics = folder.statistics
     checkpoints = [folder.best, Checkpoint(0)] if folder.best.cycle else [Checkpoint(0)]
 
@@ -117,9 +117,9 @@ def format_rates(folder: RunFolder) -> str:
         figures = get_whole_figures(find_test_figures(statistics, checkpoint))
         sets = [set_figures for set_figures in figures.values() if "greedy" in set_figures]
         if sets:
-            rate = fmean(
-                [set_figures["greedy"] for set_figures in sets], [set_figures["prompts"] for set_figures in sets]
-            )
+            set_rates = [set_figures["greedy"] for set_figures in sets]
+            set_sizes = [set_figures["prompts"] for set_figures in sets]
+            rate = fmean(set_rates, weights=set_sizes)
             test_rates.append(f"{rate:{number_format}} {checkpoint.moment}")
 
         entry = find_checkpoint_entry(statistics, checkpoint)

@@ -64,7 +64,8 @@ def build_cycle_tables(statistics: Statistics) -> list[Table]:
     cycles = statistics["cycles"]
     tables = _pack(cycles, [_collect_training(cycles), _collect_seconds(cycles)])
     tables += _pack(cycles, _collect_held_out(statistics))
-    return [_build_table(rows) for columns in tables if len(rows := _list_rows(cycles, columns)) > 1]
+    rows_by_table = [_list_rows(cycles, columns) for columns in tables]
+    return [_build_table(rows) for rows in rows_by_table if len(rows) > 1]  # the first row has the titles
 
 
 def build_checkpoint_tables(statistics: Statistics) -> list[Table]:
@@ -165,8 +166,12 @@ def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
 
 def _list_rows(cycles: Sequence[CycleEntry], columns: Columns) -> list[list[str]]:
     """List the titles, then a row for each cycle that has a figure in one of these columns."""
-    rows = zip((str(entry["cycle"]) for entry in cycles), *columns.values(), strict=True)
-    return [["cycle", *columns], *([cycle, *cells] for cycle, *cells in rows if set(cells) != {"–"})]
+    rows = [["cycle", *columns]]
+    for index, entry in enumerate(cycles):
+        cells = [column[index] for column in columns.values()]
+        if set(cells) != {"–"}:
+            rows.append([str(entry["cycle"]), *cells])
+    return rows
 
 
 def _build_table(rows: Sequence[Sequence[str]]) -> Table:
@@ -197,7 +202,8 @@ def list_notes(statistics: Statistics) -> list[str]:
         other_temperatures = ", ".join(
             f"T = {temperature}: {format_share(rate)}" for temperature, rate in figures.get("temperatures", {}).items()
         )
-        if (few_shot_rate := figures.get("greedy_with_help")) is not None:
+        few_shot_rate = figures.get("greedy_with_help")
+        if few_shot_rate is not None:
             lines.append(f"starting model on {name} with few-shot context: {format_share(few_shot_rate)} greedy")
         if other_temperatures:
             lines.append(
@@ -211,13 +217,15 @@ def list_notes(statistics: Statistics) -> list[str]:
         lines.append("kept: samples that were trained on; distinct: different correct programs among a cycle's samples")
 
     for entry in statistics["cycles"]:
-        if (missing := entry.get("eval_unfinished")) is not None:
+        missing = entry.get("eval_unfinished")
+        if missing is not None:
             lines.append(f"cycle {entry['cycle']}'s figures lack {missing} held-out prompts, because the deadline came")
     if _has_validated_within_cycle(statistics):
         lines.append("gain: paired gain over the starting model on the validation set, with its 95% interval")
 
     best = get_best(statistics)
-    if best.update and (rates := format_test_rates(statistics, best)):
+    rates = format_test_rates(statistics, best) if best.update else ""
+    if rates:
         lines.append(f"the selected model, {best.moment}, greedy: {rates}")
     for rollback in statistics["rollbacks"]:
         target = Checkpoint(rollback["to_cycle"], rollback["to_update"])
@@ -236,7 +244,8 @@ def format_details(statistics: Statistics) -> list[Any]:
     """List the tables of times and figures, and the lines that explain them."""
     tables = build_cycle_tables(statistics)
     tables += build_checkpoint_tables(statistics)
-    if tables and (seconds := statistics["run"].get("seconds")):
+    seconds = statistics["run"].get("seconds")
+    if tables and seconds:
         tables.insert(0, build_time_table(seconds))
     lines: list[Any] = [line for table in tables for line in (table, "")]
     return [
@@ -268,20 +277,20 @@ def name_best(statistics: Statistics) -> str:
 def describe_references(statistics: Statistics) -> str:
     """Say whether `final_model` was trained on references."""
     sft_cycles = {entry["cycle"]: entry for entry in statistics["cycles"] if "references" in entry}
-    best_cycle = statistics["best_cycle"] or 0  # the checkpoint may be inside a cycle whose end was dropped
-    used_cycles = [
-        str(cycle)
-        for cycle in sft_cycles
-        if cycle <= best_cycle and (best_cycle in sft_cycles or not is_dropped(sft_cycles[cycle]))
-    ]
+    best_cycle = statistics["best_cycle"] or 0
+    used_cycles = []
+    for cycle, entry in sft_cycles.items():
+        # The selected checkpoint may be inside an SFT epoch whose end was dropped.
+        is_kept = best_cycle in sft_cycles or not is_dropped(entry)
+        if cycle <= best_cycle and is_kept:
+            used_cycles.append(str(cycle))
+
     if used_cycles:
         noun = "cycles" if len(used_cycles) > 1 else "cycle"
         return f"the model was fine-tuned on reference solutions in {noun} {', '.join(used_cycles)}"
-    return (
-        "the run did not train on reference solutions"
-        if not sft_cycles
-        else "fine-tuning on reference solutions was tried and discarded"
-    )
+    if sft_cycles:
+        return "fine-tuning on reference solutions was tried and discarded"
+    return "the run did not train on reference solutions"
 
 
 def compare_with_control(run: Statistics, control: Statistics) -> list[str]:
@@ -355,8 +364,11 @@ def explain_left_out(statistics: Statistics) -> list[str]:
 
 def format_status(status: dict[str, Any]) -> str:
     """Format an actor's status as one line: what it is doing, then its figures."""
-    figures = {k: v for k, v in status.items() if k != "doing" and v not in (None, [], {})}
-    return ", ".join([status["doing"], *(f"{STATUS_TITLES.get(k, k)} {_figure(v)}" for k, v in figures.items())])
+    parts = [status["doing"]]
+    for name, value in status.items():
+        if name != "doing" and value not in (None, [], {}):
+            parts.append(f"{STATUS_TITLES.get(name, name)} {_figure(value)}")
+    return ", ".join(parts)
 
 
 def _figure(value: Any) -> str:

@@ -126,4 +126,5 @@ def _format_reason(reason: SkipReason, settings: Mapping[str, Any]) -> str:
     block, _, name = reason.key.partition(".")
     value = settings.get(block, {}).get(name)
     key = f"{reason.key} ({value})" if value is not None else reason.key
-    return ": ".join(filter(None, [reason.description, " ".join(filter(None, [reason.advice, key]))]))
+    remedy = " ".join(filter(None, [reason.advice, key]))
+    return ": ".join(filter(None, [reason.description, remedy]))

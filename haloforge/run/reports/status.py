@@ -117,8 +117,11 @@ class RunStatus:
         entries = self.statistics["cycles"]
         model = self.folder / "final_model"
         nodes = read_json_object(self.folder / "versions.json").get("nodes", ())
-        warnings = [f"cycle {entry['cycle']}: {text}" for entry in entries for text in entry.get("warnings", ())]
-        results = [{name: value for name, value in entry.items() if name in SUMMARY_FIGURES} for entry in entries]
+        warnings: list[str] = []
+        results = []
+        for entry in entries:
+            warnings += [f"cycle {entry['cycle']}: {text}" for text in entry.get("warnings", ())]
+            results.append({name: value for name, value in entry.items() if name in SUMMARY_FIGURES})
 
         return {
             "folder": paths.format_path(self.folder),

@@ -87,7 +87,8 @@ class Tracking(ProgressListener):
 
             while point := self._points.get():
                 axis, position, figures = point
-                if unsent := {name: value for name, value in figures.items() if position > state["sent"].get(name, -1)}:
+                unsent = {name: value for name, value in figures.items() if position > state["sent"].get(name, -1)}
+                if unsent:
                     self._tracker.log(axis, position, unsent)
                     state["sent"] |= dict.fromkeys(unsent, position)
                     write_text(file, json.dumps(state))

@@ -482,8 +482,10 @@ def test_many_samples_without_a_verdict_are_warned_of_with_the_commonest_reason(
     statistics = play(make_run(tmp_path / "run", verifier=Unsure(), num_cycles=1, held_out={}))
     warnings = statistics["cycles"][1].get("warnings", [])
     count = 4 * len(undecided)
-    wanted = f"{count} of 40 samples could not be verified (status unknown), and are excluded from metrics and training; "
-        f"the most frequent reason "
+    wanted = (
+        f"{count} of 40 samples could not be verified (status unknown), and are excluded from metrics and training; "
+        "the most frequent reason "
+    )
     assert warnings == ([wanted + f"({3 * len(undecided)}): it broke"] if told else [])
     assert (wanted in caplog.text) == told
 

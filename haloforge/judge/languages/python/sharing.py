@@ -30,18 +30,19 @@ _ORDERED = (list, dict, collections.deque)
 _WITH_MEMBERS = (*_ORDERED, set)
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, init=False)  # a call of `__init__` for each container would show in a verdict's time
 class _Shared:
     container: Any
     members: list[Any]
     """What it held when the two sides last agreed."""
-    label: str = ""
+    label: str
     """What the tests call the request with which it first crossed."""
-    is_own: bool = False
+    is_own: bool
     """Whether this side sent it first."""
 
 
-_NOT_HELD = _Shared([], [])
+_NOT_HELD = _Shared()
+_NOT_HELD.container = []
 _UNUSED = sys.getrefcount(_NOT_HELD.container)
 """The count of a container that nothing else holds. It is measured, because versions of Python count differently."""
 
@@ -94,7 +95,7 @@ class SharedContainers:
         """Return this side's copy of a container that has arrived. Raises InvalidMessage."""
         if type(number) is not int:
             raise InvalidMessage("an invalid number of a container")
-        if not isinstance(received, MUTABLE):  # such as an array of objects, which stays on its side
+        if type(received) not in MUTABLE and not isinstance(received, MUTABLE):  # e.g. a proxy for an array of objects
             return received
 
         self._arrived.add(number)
@@ -142,8 +143,9 @@ class SharedContainers:
                 continue
 
             container = shared.container
-            now = container if type(container) is list else _list_members(container)
-            has_members = isinstance(container, _WITH_MEMBERS)  # the others are listed as their bytes
+            kind = type(container)
+            now = container if kind is list else _list_members(container)
+            has_members = kind is dict or isinstance(container, _WITH_MEMBERS)  # the others are listed as their bytes
             if number not in recent:  # or it costs less than it did to send it
                 self._compared += _MEMBERS_PER_CONTAINER + (len(now) if has_members else len(now[-1]) // 64)
 
@@ -175,9 +177,11 @@ class SharedContainers:
         received: list[int] = []
         for number in numbers:
             shared = self._shared.get(number)
-            if shared and shared.is_own:
+            if shared is None:
+                continue
+            if shared.is_own:
                 own.append(number)
-            elif shared:
+            else:
                 received.append(number)
 
         forgotten = []
@@ -223,8 +227,12 @@ class SharedContainers:
         return known
 
     def _add(self, number: int, container: Any, is_own: bool) -> None:
-        members = container.copy() if type(container) is list else _list_members(container)
-        self._shared[number] = _Shared(container, members, self.label, is_own)
+        shared = _Shared()
+        shared.container = container
+        shared.members = container.copy() if type(container) is list else _list_members(container)
+        shared.label = self.label
+        shared.is_own = is_own
+        self._shared[number] = shared
         self._numbers_by_id[id(container)] = number
 
 

@@ -137,8 +137,6 @@ _to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
 _SCALARS = frozenset((type(None), bool, float, str))
 SIMPLE = _SCALARS | {int}
-_KEY_TYPES = frozenset((str,))
-"""What JSON's own objects can have as keys."""
 _FACTORIES = {kind.__name__: kind for kind in (int, float, str, list, dict, set, tuple, bool)}
 _VIEWS = {type({}.keys()): "keys", type({}.values()): "values", type({}.items()): "items"}
 _SOME: tuple[Any, ...] = ([], (), "", b"", {}, set(), range(0), {}.values(), {}.items(), reversed([]))
@@ -172,8 +170,14 @@ class Writer:
         if kind is int:
             return value if value.bit_length() < _LONGEST_INT_BITS else {"z": hex(value)}
 
-        number = self._number(value) if self._number and issubclass(kind, MUTABLE) else None
-        if kind is list and depth < MAX_NESTING and _all_simple(value):  # most containers are such lists
+        is_mutable = kind is list or kind is dict or issubclass(kind, MUTABLE)
+        number = self._number(value) if self._number and is_mutable else None
+
+        # Most containers are flat lists or dicts with string keys, so these two have fast paths.
+        if kind is dict and depth < MAX_NESTING and _has_string_keys(value):
+            members = _dict_members(value, self, depth + 1)
+            return {"o": members} if number is None else {"#o": [number, members]}
+        if kind is list and depth < MAX_NESTING and _all_simple(value):
             content = value.copy()
         else:
             content = self.write_content(value, depth)
@@ -259,12 +263,26 @@ def _fields(value: tuple[Any, ...]) -> list[str] | None:
 
 
 def _dict(value: dict[Any, Any], writer: Writer, depth: int) -> Any:
-    if not _KEY_TYPES.issuperset(map(type, value)):
-        return {"d": _pairs(value, writer, depth)}
-    written = {}
+    if _has_string_keys(value):
+        return {"o": _dict_members(value, writer, depth)}
+    return {"d": _pairs(value, writer, depth)}
+
+
+def _has_string_keys(value: dict[Any, Any]) -> bool:
+    """Whether a dict can be sent as a JSON object."""
+    for key in value:  # noqa: SIM110 - `all` is slower on small dicts
+        if type(key) is not str:
+            return False
+    return True
+
+
+def _dict_members(value: dict[str, Any], writer: Writer, depth: int) -> dict[str, Any]:
+    written = value.copy()
     for key, member in value.items():
-        written[key] = member if type(member) in _SCALARS else writer.write(member, depth)
-    return {"o": written}
+        is_simple = member.bit_length() < _LONGEST_INT_BITS if type(member) is int else type(member) in _SCALARS
+        if not is_simple:
+            written[key] = writer.write(member, depth)
+    return written
 
 
 def _default(value: collections.defaultdict[Any, Any], writer: Writer, depth: int) -> Any:
@@ -361,24 +379,31 @@ class Reader:
         if depth > MAX_NESTING + 1:
             raise InvalidMessage(f"a value nested deeper than {MAX_NESTING}")
         if kind is list:
-            if not SIMPLE.issuperset(map(type, value)):
-                for at, item in enumerate(value):
-                    if type(item) not in SIMPLE:
-                        value[at] = self._read(item, depth + 1)
-            elif not value:
+            if not value:
                 self.empty = self.empty or "list"
+            for item in value:
+                if type(item) not in SIMPLE:
+                    return self._read_members(value, depth + 1)
             return value
 
-        ((tag, inner),) = value.items()
-        if tag == "#":
+        (tag,) = value
+        inner = value[tag]
+        if tag in ("#", "#o"):  # a shared container; its number is no level of nesting
             number, content = inner
-            container = self._read(content, depth)  # the number is no level of the value
+            container = self._read(content, depth) if tag == "#" else self._plain_dict(content, depth + 1)
             return self.adopt(number, container) if self.adopt else container
 
         reader = _READERS.get(tag)
         if reader is None:
             return self.special(value, depth)
         return reader(self, inner, depth + 1)
+
+    def _read_members(self, values: list[Any], depth: int) -> list[Any]:
+        """Decode the members of a list in place."""
+        for index, member in enumerate(values):
+            if type(member) not in SIMPLE:
+                values[index] = self._read(member, depth)
+        return values
 
     def _items(self, values: Any, depth: int) -> list[Any]:
         return self._read(_expect(list, values), depth)

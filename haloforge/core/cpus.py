@@ -14,8 +14,11 @@ def count_cpus(root: Path = Path("/")) -> int:
     Args:
         root: the folder under which `proc` and `sys` are read.
     """
-    quotas = [quota for cgroup in list_cgroups(root, "cpu") if (quota := _read_quota(cgroup))]
-    return min([len(os.sched_getaffinity(0)), *quotas])
+    count = len(os.sched_getaffinity(0))
+    for cgroup in list_cgroups(root, "cpu"):
+        if quota := _read_quota(cgroup):
+            count = min(count, quota)
+    return count
 
 
 def list_cgroups(root: Path, controller: str) -> Iterator[Path]:
@@ -37,7 +40,8 @@ def _read_quota(cgroup: Path) -> int:
     """Return the cgroup's quota in whole CPUs, or 0 if it has none."""
     for files in (["cpu.max"], ["cpu.cfs_quota_us", "cpu.cfs_period_us"]):
         try:
-            quota, period = (int(word) for file in files for word in (cgroup / file).read_text().split())
+            text = " ".join((cgroup / file).read_text() for file in files)
+            quota, period = map(int, text.split())
         except (OSError, ValueError):  # missing files (the other cgroup version), or the quota "max"
             continue
         return math.ceil(quota / period) if quota > 0 else 0

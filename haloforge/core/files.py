@@ -13,7 +13,6 @@ import shutil
 import socket
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from itertools import takewhile
 from pathlib import Path
 from typing import IO, Any
 
@@ -210,11 +209,17 @@ class RowFile:
 
     def open(self, keep_while: Callable[[dict[str, Any]], bool] = lambda _: True) -> None:
         """Open the file for appending, truncated at the first row that `keep_while` rejects. May raise OSError."""
-        if self._file is None:
-            self._file = self.path.open("ab")
-            end = sum(length for _, length in takewhile(lambda pair: keep_while(pair[0]), self._with_lengths()))
-            if end < self._file.tell():
-                self._file.truncate(end)
+        if self._file is not None:
+            return
+        self._file = self.path.open("ab")
+
+        kept_bytes = 0
+        for row, length in self._with_lengths():
+            if not keep_while(row):
+                break
+            kept_bytes += length
+        if kept_bytes < self._file.tell():
+            self._file.truncate(kept_bytes)
 
     def append(self, row: Mapping[str, Any]) -> None:
         """Write and flush one row. Raises RunStopped if the disk is full; the next run removes the incomplete row."""

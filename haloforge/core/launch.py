@@ -57,7 +57,9 @@ def suggest_upload(name: str) -> Iterator[None]:
     try:
         yield
     except BadInput as missing:
-        if not (launch := read_launch()).head or launch.is_uploaded or Path(name).expanduser().is_absolute():
+        launch = read_launch()
+        is_job_without_upload = launch.head and not launch.is_uploaded
+        if not is_job_without_upload or Path(name).expanduser().is_absolute():
             raise
         command = Launch(".", launch.head, is_uploaded=True).format_job("python", *sys.orig_argv[1:])
         raise BadInput(f"{missing}. To send your folder along with the job, type there:\n  {command}") from None

@@ -45,7 +45,9 @@ def resolve_output(path: str) -> Path:
 
 def format_path(path: Path) -> str:
     """Return the path as a user would type it: relative inside the working directory, unless that is a job's."""
-    return str(path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) and not is_in_job() else path)
+    if path.is_relative_to(Path.cwd()) and not is_in_job():
+        return str(path.relative_to(Path.cwd()))
+    return str(path)
 
 
 def find_input(path: str, what: str, fits: Callable[[Path], bool] = Path.exists) -> Path:

@@ -29,7 +29,8 @@ def seal_secrets(settings: Any, keep: bool = False) -> Any:
         if _SEAL.fullmatch(str(value)) or hide_secrets(value, key) == value:
             return value
         digest = hashlib.pbkdf2_hmac("sha256", json.dumps(value).encode(), b"haloforge", DIGEST_ROUNDS)[:4].hex()
-        if keep and not (file := _locate(digest)).exists():
+        if keep and not _locate(digest).exists():
+            file = _locate(digest)
             with stop_on_write_error(file):
                 file.parent.mkdir(0o700, parents=True, exist_ok=True)
                 write_text(file, json.dumps(value))
@@ -42,7 +43,8 @@ def unseal_secrets(settings: Any) -> Any:
     """Return the settings with their secrets. Raises BadInput for one that was not kept on this machine."""
 
     def unseal(value: Any, key: str) -> Any:
-        if isinstance(value, str) and (seal := _SEAL.fullmatch(value)):
+        seal = _SEAL.fullmatch(value) if isinstance(value, str) else None
+        if seal:
             try:
                 return json.loads(_locate(seal[1]).read_bytes())
             except (OSError, ValueError):

@@ -14,9 +14,9 @@ from typing import Any
 HIDDEN = "[hidden]"
 FREE_SETTINGS = ("hardware.env", "verifier.args", "verifier.stages")
 """Settings with arbitrary user content, in which no rule can be sure to find every secret."""
-SHORTEST_KEY = 8
+MIN_KEY_LENGTH = 8
 """Shorter values, such as the `x` that people give as a key, would match ordinary words."""
-SHORTEST_KNOWN = 6
+MIN_KNOWN_LENGTH = 6
 """The same limit for values that the caller knows to be secrets."""
 
 _NAME_END = r"(?i:[_.](?:pass|secret|token|key)|(?:api|access|auth)[ -]?(?:key|token))|[a-z](?:Key|Token|Secret)"
@@ -32,7 +32,7 @@ _KEY_NAME = re.compile(
     r"|_(?:auth|cookies?|session_?id|(?:access|auth|backup|recovery|reset|verification)_codes?)$"
 )
 """_LIKELY_NAME and _KEY_NAME match the snake-case name of a column, setting or variable. _KEY_NAME also matches
-harmless names such as `sort_key`, so it counts only for values of at least SHORTEST_KEY characters."""
+harmless names such as `sort_key`, so it counts only for values of at least MIN_KEY_LENGTH characters."""
 _FORMS = re.compile(
     r"\b(?:hf_|sk-|[sr]k_(?:live|test)_|whsec_|gh[opsur]_|github_pat_|glpat-|xox[abprs]-|gsk_|xai-|npm_|pypi-|AIza"
     r"|nvapi-|r8_|wandb_v1_|ya29\.)"
@@ -67,15 +67,17 @@ def hide_secrets(data: Any, name: str | None = None, known: Iterable[str] = (), 
         known: further secrets, which are found even if escaped for a URL, JSON or HTML.
         wary: also hide words that look random, which includes harmless digests.
     """
-    known_secrets = {secret for secret in known if len(secret) >= SHORTEST_KNOWN}
+    known_secrets = {secret for secret in known if len(secret) >= MIN_KNOWN_LENGTH}
     if name is None:
         known_secrets |= _noted | _list_secrets({"env": os.environ})
-    spellings = re.compile("|".join(map(_spell, sorted(known_secrets, key=len, reverse=True))) or "(?!)")
+    longest_first = sorted(known_secrets, key=len, reverse=True)
+    spellings = re.compile("|".join(map(_build_secret_pattern, longest_first)) or "(?!)")  # "(?!)" matches nothing
 
     def hide(value: Any, path: str) -> Any:
         goes_by_name = name is not None
         if not isinstance(value, str):
-            return HIDDEN if goes_by_name and type(value) is int and names_secret(path) else value
+            is_secret_number = goes_by_name and type(value) is int and names_secret(path)
+            return HIDDEN if is_secret_number else value
         if goes_by_name and value and _is_named_secret(value, path):
             return HIDDEN
 
@@ -120,7 +122,7 @@ def _list_secrets(settings: Mapping[str, Any], wary: bool = False) -> set[str]:
     def collect(value: Any, path: str) -> None:
         text = str(value).strip()
         names_file = path.endswith("ssh_key") and text.startswith(("/", "~"))  # even if that file does not exist
-        if len(text) >= SHORTEST_KEY and not names_file and hide_secrets(value, path, wary=wary) == HIDDEN:
+        if len(text) >= MIN_KEY_LENGTH and not names_file and hide_secrets(value, path, wary=wary) == HIDDEN:
             secret_values.add(text)
 
     map_values(collect, settings)
@@ -136,22 +138,25 @@ def _is_named_secret(value: str, path: str) -> bool:
     if path.startswith(FREE_SETTINGS) and value.lower() in ("true", "false", "0", "1"):
         return False
     snake_name = "_" + re.sub(r"(?<=[a-z])(?=[A-Z])|[\W_]+", "_", path).lower()
-    return bool(_LIKELY_NAME.search(snake_name) or (len(value) >= SHORTEST_KEY and _KEY_NAME.search(snake_name)))
+    if _LIKELY_NAME.search(snake_name):
+        return True
+    return len(value) >= MIN_KEY_LENGTH and bool(_KEY_NAME.search(snake_name))
 
 
 def _hide_assigned(match: re.Match[str]) -> str:
     """Hide the value, unless it is an argument in a program: `connect(password=given)`."""
     before = match.string[max(0, match.start() - 50) : match.start()]
-    return match[0] if match["head"].endswith("=") and _IN_A_CALL.search(before) else match["head"] + HIDDEN
+    is_keyword_argument = match["head"].endswith("=") and _IN_A_CALL.search(before)
+    return match[0] if is_keyword_argument else match["head"] + HIDDEN
 
 
-def _spell(secret: str) -> str:
+def _build_secret_pattern(secret: str) -> str:
     """Return a pattern that matches the secret literally, or escaped as in a URL, JSON or HTML."""
 
     def spell(character: str) -> str:
+        if character.isascii() and character.isalnum():
+            return character
         percents = "".join(f"%(?:25)*{byte:02x}" for byte in character.encode(errors="replace"))
         return rf"(?:\\*{re.escape(character)}|(?i:{percents}|\\+u{ord(character):04x})|&#?\w+;|\+)"
 
-    return "".join(
-        character if character.isascii() and character.isalnum() else spell(character) for character in secret
-    )
+    return "".join(map(spell, secret))

@@ -23,7 +23,7 @@ from haloforge.core.errors import BadInput, MissingTool
 
 _log = logging.getLogger(__name__)
 
-MAX_PACKING_RATIO = 200
+MAX_COMPRESSION_RATIO = 200
 """A file may decompress to at most this many times its size. Ordinary text reaches a ratio of about 10."""
 HARMLESS_BYTES = 256 << 20
 """Up to this many bytes, any compression ratio is accepted."""
@@ -62,10 +62,10 @@ def open_unpacked(path: Path, what: str) -> Iterator[io.BufferedReader]:
     try:
         with path.open("rb") as file:
             head = file.peek(8)[:8]
-            if kind := next(
-                (description for magic, description in _BINARY_FORMATS_BY_MAGIC.items() if head.startswith(magic)), ""
-            ):
-                raise BadInput(f"the {what} file {path} is {kind}")
+            for magic, description in _BINARY_FORMATS_BY_MAGIC.items():
+                if head.startswith(magic):
+                    raise BadInput(f"the {what} file {path} is {description}")
+
             unpack = next((opener for magic, opener in _OPENERS_BY_MAGIC.items() if head.startswith(magic)), None)
             if head.startswith(_ZSTD):
                 unpack = _open_zstd
@@ -91,16 +91,17 @@ class _UnpackedFile(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
-        self._size += (count := self._unpacked.readinto(buffer))
+        count = self._unpacked.readinto(buffer)
+        self._size += count
         check_unpacked_size(self._size, self._what, self._path)
         return count
 
 
 def check_unpacked_size(size: int, what: str, path: Path) -> None:
     """Raise BadInput if a small file unpacks to so many bytes that they would fill the memory."""
-    if size > HARMLESS_BYTES and 0 < MAX_PACKING_RATIO * path.stat().st_size < size:
+    if size > HARMLESS_BYTES and 0 < MAX_COMPRESSION_RATIO * path.stat().st_size < size:
         raise BadInput(
-            f"the {what} file {path} unpacks to over {MAX_PACKING_RATIO} times its size, and over "
+            f"the {what} file {path} unpacks to over {MAX_COMPRESSION_RATIO} times its size, and over "
             f"{HARMLESS_BYTES >> 20} MiB; if that is right, save it without compression"
         )
 
@@ -126,7 +127,8 @@ def read_any_text(path: Path, what: str) -> str:
     try:
         return decode_text(data, what, path)
     except BadInput:
-        if _is_mostly_utf8(data) or not (guess := _guess_legacy_encoding(data)):
+        guess = None if _is_mostly_utf8(data) else _guess_legacy_encoding(data)
+        if not guess:
             raise
     text = data.decode(guess, "replace")
     example = next(word for word in text.split(" ") if not word.isascii())[:40]
@@ -199,7 +201,9 @@ def _guess_legacy_encoding(data: bytes) -> str | None:
 
     non_ascii_lines = [line for line in data.splitlines() if not line.isascii()]
     sample = b"\n".join(non_ascii_lines)[:_SAMPLE]
-    mostly_latin = 2 * sum(byte > 127 for byte in sample) < sum(chr(byte).isalpha() for byte in sample if byte < 128)
+    non_ascii_bytes = sum(byte > 127 for byte in sample)
+    ascii_letters = sum(chr(byte).isalpha() for byte in sample if byte < 128)
+    mostly_latin = 2 * non_ascii_bytes < ascii_letters
     if mostly_latin and _WESTERN.fullmatch(sample.decode("cp1252", "replace")):
         return "cp1252"
     best = from_bytes(sample, cp_isolation=_LEGACY_ENCODINGS).best()

@@ -77,7 +77,8 @@ def stop_engine_server() -> None:
 
 def release_engine(only_gpu: bool = False) -> None:
     """Free the memory of the kept engine, if there is one. With `only_gpu`, an engine on a CPU stays."""
-    if is_engine_server_offered() and (connection := _connect()):
+    connection = _connect() if is_engine_server_offered() else None
+    if connection:
         with suppress(ProcessLost), _hold(connection) as link:
             link.call("release_engine", only_gpu)
 
@@ -85,13 +86,15 @@ def release_engine(only_gpu: bool = False) -> None:
 @contextmanager
 def link_to_engine_server() -> Iterator[EngineLink]:
     """Connect to the offered engine server for the block, and start it first if it is not running."""
-    if (connection := _connect()) is None:
+    connection = _connect()
+    if connection is None:
         # The server inherits the parent command's leash, so it outlives this step but not the command.
         process = Popen(COMMAND, stdin=DEVNULL, stdout=PIPE, start_new_session=True)
         assert process.stdout is not None
         with process.stdout:
             select.select([process.stdout], [], [], ANSWER_TIMEOUT_S)  # it closes its output once it listens
-        if (connection := _connect()) is None:
+        connection = _connect()
+        if connection is None:
             raise ProcessLost("the process that keeps Ray running between the steps did not start")
     with _hold(connection) as link:
         yield link

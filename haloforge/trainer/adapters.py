@@ -83,7 +83,10 @@ def _build_exclusion_pattern(base: Any, targets: Collection[str]) -> str | None:
     towers = set()
     for name, module in base.named_modules():
         parts = name.split(".")
-        if parts[-1] in targets and parts[: len(decoder_path)] != decoder_path and module is not head:
-            common_depth = next((i for i, (a, b) in enumerate(zip(parts, decoder_path, strict=False)) if a != b), 0)
+        is_in_decoder = parts[: len(decoder_path)] == decoder_path
+        if parts[-1] in targets and not is_in_decoder and module is not head:
+            # A tower's name ends at the first part that differs from the decoder's path.
+            differs = [part != decoder_part for part, decoder_part in zip(parts, decoder_path, strict=False)]
+            common_depth = differs.index(True) if any(differs) else 0
             towers.add(".".join(parts[: common_depth + 1]))
     return "|".join(rf"{re.escape(tower)}\..*" for tower in sorted(towers)) or None

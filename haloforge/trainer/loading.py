@@ -54,46 +54,50 @@ def load_base(settings: TrainerSettings, device: torch.device, notices: list[str
     import torch
     from transformers import AutoModelForCausalLM, AutoModelForImageTextToText
 
-    s = settings
-    model_class = AutoModelForImageTextToText if s.images else AutoModelForCausalLM
-    dtype = getattr(torch, s.dtype) if s.has_adapter else torch.float32
-    quantisation = _quantisation_arguments(s, device) if s.method == "qlora" else {}
+    model_class = AutoModelForImageTextToText if settings.images else AutoModelForCausalLM
+    dtype = getattr(torch, settings.dtype) if settings.has_adapter else torch.float32
+    quantisation = _quantisation_arguments(settings, device) if settings.method == "qlora" else {}
 
     def load(attention: str) -> Any:
         return model_class.from_pretrained(
-            s.model_dir,
+            settings.model_dir,
             dtype=dtype,
             attn_implementation=attention,
-            trust_remote_code=s.trust_remote_code,
+            trust_remote_code=settings.trust_remote_code,
             use_kernels=_wants_hub_kernels(),
             **quantisation,
         )
 
     try:
-        model = load(s.attn_implementation or "sdpa")
+        model = load(settings.attn_implementation or "sdpa")
     except ImportError as e:
-        raise BadInput(f"attn_implementation {s.attn_implementation} needs a package that is not installed: {e}") from e
+        raise BadInput(
+            f"attn_implementation {settings.attn_implementation} needs a package that is not installed: {e}"
+        ) from e
     except ValueError as e:
         if "attention" not in str(e):
-            raise BadInput(f"{s.model_dir} does not load as a language model: {e}") from e
-        if s.attn_implementation:
-            raise BadInput(f"attn_implementation {s.attn_implementation} does not work with {s.model_dir}: {e}") from e
+            raise BadInput(f"{settings.model_dir} does not load as a language model: {e}") from e
+        if settings.attn_implementation:
+            raise BadInput(
+                f"attn_implementation {settings.attn_implementation} does not work with {settings.model_dir}: {e}"
+            ) from e
         model = load("eager")
-        notices.append(f"{s.model_dir} has no sdpa attention, so eager is used")
+        notices.append(f"{settings.model_dir} has no sdpa attention, so eager is used")
     except OSError as e:
-        raise BadInput(f"{s.model_dir} does not load as a model: {e}") from e
+        raise BadInput(f"{settings.model_dir} does not load as a model: {e}") from e
 
-    model.requires_grad_(s.method == "full")
+    model.requires_grad_(settings.method == "full")
     for layer in model.modules():
         if hasattr(layer, "support_avx512bf16_for_cpu"):  # else bitsandbytes picks a kernel that has no gradient
             layer.support_avx512bf16_for_cpu = False
 
-    if s.method == "sparse":
+    if settings.method == "sparse":
         for layer in _linear_layers(model):
             layer.weight.requires_grad_()
 
-    set_checkpointing(model, device.type != "cpu" if s.gradient_checkpointing == "auto" else s.gradient_checkpointing)
-    if s.shard:
+    checkpointing = settings.gradient_checkpointing
+    set_checkpointing(model, device.type != "cpu" if checkpointing == "auto" else checkpointing)
+    if settings.shard:
         from haloforge.trainer.sharding import shard_base
 
         shard_base(model, device)
@@ -118,11 +122,13 @@ def set_checkpointing(model: Any, wanted: bool) -> None:
 
 def list_missing_kernels(settings: TrainerSettings) -> list[str]:
     """Return a warning for each missing package whose GPU kernels the model's layers would use."""
+    if not settings.on_gpu:
+        return []
     layer_types = read_text_config(settings.model_dir).get("layer_types") or ()
     return [
         f"the model's {layer_type} layers train on slow reference kernels; for quick ones: pip install {package}"
         for layer_type, (module, package) in KERNEL_PACKAGES.items()
-        if layer_type in layer_types and settings.on_gpu and importlib.util.find_spec(module) is None
+        if layer_type in layer_types and importlib.util.find_spec(module) is None
     ]
 
 

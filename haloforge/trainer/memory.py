@@ -48,12 +48,12 @@ def plan_passes(
         uses_checkpointing = count_fitting_tokens(checkpointing=False) < max(longest, MIN_PASS_TOKENS)
     fitting_tokens = count_fitting_tokens(checkpointing=uses_checkpointing)
 
-    # A tree needs room for more than one sample, and its attention does not grow with the square of the row.
+    max_tokens = MAX_PASS_TOKENS
     if tree:
-        return max(
-            1, min(max(MAX_PASS_TOKENS, 2 * longest), int(fitting_tokens / TREE_MEMORY_FACTOR))
-        ), uses_checkpointing
-    return max(1, min(MAX_PASS_TOKENS, fitting_tokens)), uses_checkpointing
+        # A tree needs room for more than one sample, and its attention does not grow with the square of the row.
+        max_tokens = max(MAX_PASS_TOKENS, 2 * longest)
+        fitting_tokens = int(fitting_tokens / TREE_MEMORY_FACTOR)
+    return max(1, min(max_tokens, fitting_tokens)), uses_checkpointing
 
 
 def measure_free_gpu_bytes(limit: int | None) -> int:
@@ -81,11 +81,15 @@ class TrainingOutOfMemory(RunStopped):
             checkpointing: the name of the gradient checkpointing setting, or None if that is already on.
             more: advice that gives the trainer more memory.
         """
-        remedies = [f"{shorter} (a sample of {self.fits} tokens fits)"] if self.fits else []
-        remedies += [f"{checkpointing}: true"] if checkpointing else []
+        remedies = []
+        if self.fits:
+            remedies.append(f"{shorter} (a sample of {self.fits} tokens fits)")
+        if checkpointing:
+            remedies.append(f"{checkpointing}: true")
+        remedies.append("a smaller lora.r")
         return RunStopped(
             f"the memory is too small to train on one sample of {self.tokens} tokens: set "
-            f"{' or '.join([*remedies, 'a smaller lora.r'])}, or {more}"
+            f"{' or '.join(remedies)}, or {more}"
         )
 
 
@@ -147,10 +151,11 @@ class PassRunner:
             if self._save_memory:
                 self._save_memory()
                 self._save_memory = None
-            elif (size := max(map(count_samples, parts))) == 1:
-                raise self._find_fitting_length(one_pass, current, zero_grad)
             else:
-                self.size = size // 2
+                largest_pass = max(map(count_samples, parts))
+                if largest_pass == 1:
+                    raise self._find_fitting_length(one_pass, current, zero_grad)
+                self.size = largest_pass // 2
             batches_to_run = self._done
 
     def describe_shrinking(self, steps: StepPlan) -> tuple[str, ...]:

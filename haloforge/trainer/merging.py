@@ -70,7 +70,8 @@ def merge_adapter(base_dir: str, adapter_dir: Path, out: Path, dtype: str, trust
 
             def get_tensor(name: str) -> Tensor:
                 _release_freed_memory()
-                if (merged := merge.take(name)) is None:
+                merged = merge.take(name)
+                if merged is None:
                     return stored[name]
                 if name in stored:
                     loss.add(stored[name], merged)
@@ -128,7 +129,9 @@ class _Merge:
         """The name of the model's parameter for each stored tensor that may change."""
         adapted_prefixes = tuple(f"{module}." for module in self._adapted)
         for name in parameters:
-            if (name in loaded or name.startswith(adapted_prefixes)) and not (is_tied and name == f"{head}.weight"):
+            may_change = name in loaded or name.startswith(adapted_prefixes)
+            is_tied_head = is_tied and name == f"{head}.weight"
+            if may_change and not is_tied_head:
                 self._parameters |= dict.fromkeys(self._weights.require_stored_names(name), name)
 
         if changes_tokens:
@@ -141,12 +144,13 @@ class _Merge:
         config = read_adapter_config(adapter)
         saved_modules = [f"{module}." for module in config.get("modules_to_save") or ()]
         changes_base = str(config.get("init_lora_weights")).lower().startswith(_BASE_CHANGING_INITS)
-        overwritten = {
-            name: tensor
-            for name, tensor in self._model.state_dict(keep_vars=True).items()
-            if (changes_base or name.endswith(".bias") or any(module in name for module in saved_modules))
-            and self._weights.list_stored_names(name)
-        }
+
+        overwritten = {}
+        for name, tensor in self._model.state_dict(keep_vars=True).items():
+            is_in_saved_module = any(module in name for module in saved_modules)
+            may_be_written = changes_base or name.endswith(".bias") or is_in_saved_module
+            if may_be_written and self._weights.list_stored_names(name):
+                overwritten[name] = tensor
         self._weights.load(overwritten.values())
         return set(overwritten)
 
@@ -175,7 +179,8 @@ class _Merge:
 
         Each tensor can be taken only once, because its memory is released.
         """
-        if key not in self._ready and (name := self._parameters.get(key)):
+        name = self._parameters.get(key)
+        if name and key not in self._ready:
             self._ready |= self._weights.convert_to_stored(name, self._merge_parameter(name))
         return self._ready.pop(key, None)
 
@@ -242,7 +247,8 @@ def write_stop_tokens(folder: Path, trust_remote_code: bool) -> None:
     model_config = read_config(folder)
     if not file.exists():  # transformers reads these ids from config.json only if this file is absent
         change_config(file, {name: value for name, value in model_config.items() if name.endswith("_token_id")})
-    change_config(file, {"eos_token_id": find_stop_token_ids(load_tokenizer(folder, trust_remote_code), folder)})
+    tokenizer = load_tokenizer(folder, trust_remote_code)
+    change_config(file, {"eos_token_id": find_stop_token_ids(tokenizer, folder)})
 
 
 @dataclass

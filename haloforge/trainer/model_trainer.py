@@ -476,5 +476,5 @@ def _count_steps_taken(optimizer_state: dict[int, Any] | None) -> int:
 
 def _require_finite(loss: float, when: str) -> float:
     if not math.isfinite(loss):
-        raise LossNotFinite(f"loss {when} is {loss}: lower training.learning_rate, or check the start checkpoint")
+        raise LossNotFinite(f"loss {when} is {loss}: lower training.learning_rate, or check the starting model")
     return loss

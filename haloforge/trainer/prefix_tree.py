@@ -25,7 +25,10 @@ MASK_ALIGNMENT = 16
 
 def count_common_tokens(a: Sequence[int], b: Sequence[int]) -> int:
     """Return the length of the longest common prefix."""
-    return next((i for i, (x, y) in enumerate(zip(a, b, strict=False)) if x != y), min(len(a), len(b)))
+    for position, (token_a, token_b) in enumerate(zip(a, b, strict=False)):
+        if token_a != token_b:
+            return position
+    return min(len(a), len(b))
 
 
 def is_worthwhile(batches: Iterable[Iterable[Sequence[int]]]) -> bool:
@@ -64,7 +67,8 @@ class _Block:
         """Return an additive mask that all layers share. sdpa would convert a boolean one and keep it in each layer."""
         if self.visible is not None and dtype not in self._masks:
             width = len(self.keys)
-            mask = self.visible.new_zeros((1, 1, self.size, width + -width % MASK_ALIGNMENT), dtype=dtype)
+            padding = -width % MASK_ALIGNMENT
+            mask = self.visible.new_zeros((1, 1, self.size, width + padding), dtype=dtype)
             self._masks[dtype] = mask[..., :width].masked_fill_(~self.visible, -float("inf"))
         return self._masks.get(dtype)
 
@@ -82,7 +86,9 @@ class PrefixTree:
         # Each token that a row does not share with the row before it becomes a node.
         shared = count_shared_tokens(input_ids, lengths)
         columns = torch.arange(input_ids.shape[1], device=input_ids.device)
-        is_new = (columns >= columns.new_tensor(shared)[:, None]) & (columns < columns.new_tensor(lengths)[:, None])
+        is_unshared = columns >= columns.new_tensor(shared)[:, None]  # (B, T)
+        is_within_length = columns < columns.new_tensor(lengths)[:, None]  # (B, T)
+        is_new = is_unshared & is_within_length
         self._rows, self._positions = is_new.nonzero(as_tuple=True)
         self._input_ids = input_ids[is_new]
         node_numbers = is_new.flatten().cumsum(0).view_as(is_new) - 1
@@ -92,7 +98,7 @@ class PrefixTree:
         branch_sizes = [length - depth for length, depth in zip(lengths, shared, strict=True)]
         starts = [0, *accumulate(branch_sizes)]
         self._blocks = [
-            self._make_block(first, end, shared[first], starts[first], starts[end])
+            self._make_block(first, end, depth=shared[first], start=starts[first], end=starts[end])
             for first, end in _group_branches(branch_sizes, shared)
         ]
         self._queries = torch.cat([block.queries for block in self._blocks])
@@ -107,16 +113,14 @@ class PrefixTree:
         block_nodes = torch.arange(start, end, device=self.nodes.device)
         keys = torch.cat([self.nodes[first_row, :depth], block_nodes])
         if end_row == first_row + 1 and len(block_nodes) >= depth:
-            return _Block(len(block_nodes), keys, None)
+            return _Block(len(block_nodes), keys, visible=None)
 
         # A node sees the keys that lie on its row's path and are not after it.
         positions = self._positions[keys]
-        on_path = self.nodes[first_row:end_row, positions] == keys
-        return _Block(
-            len(block_nodes),
-            keys,
-            on_path[self._rows[block_nodes] - first_row] & (positions <= self._positions[block_nodes, None]),
-        )
+        on_row_path = self.nodes[first_row:end_row, positions] == keys  # (rows, keys)
+        on_node_path = on_row_path[self._rows[block_nodes] - first_row]  # (nodes, keys)
+        is_not_later = positions <= self._positions[block_nodes, None]  # (nodes, keys)
+        return _Block(len(block_nodes), keys, visible=on_node_path & is_not_later)
 
     def build_inputs(self) -> dict[str, Any]:
         """Return the keyword arguments with which a model that uses sdpa attention computes the tree's nodes."""
@@ -139,12 +143,15 @@ class PrefixTree:
 
         self.was_used = True
         key_sizes = [len(block.keys) for block in self._blocks]
-        queries = query.index_select(2, self._queries).split([len(block.queries) for block in self._blocks], dim=2)
-        keys, values = (tensor.index_select(2, self._keys).split(key_sizes, dim=2) for tensor in (key, value))
-        outputs = [
-            sdpa_attention_forward(module, q, k, v, block.get_mask(value.dtype), **options)[0][:, -block.size :]
-            for block, q, k, v in zip(self._blocks, queries, keys, values, strict=True)
-        ]
+        query_sizes = [len(block.queries) for block in self._blocks]
+        queries = query.index_select(2, self._queries).split(query_sizes, dim=2)
+        keys = key.index_select(2, self._keys).split(key_sizes, dim=2)
+        values = value.index_select(2, self._keys).split(key_sizes, dim=2)
+
+        outputs = []
+        for block, q, k, v in zip(self._blocks, queries, keys, values, strict=True):
+            output, _ = sdpa_attention_forward(module, q, k, v, block.get_mask(value.dtype), **options)
+            outputs.append(output[:, -block.size :])
         return torch.cat(outputs, dim=1)
 
 
@@ -156,10 +163,13 @@ def _group_branches(sizes: Sequence[int], depths: Sequence[int]) -> Iterator[tup
     """
     first = block_size = 0
     for row, (size, depth) in enumerate(zip(sizes, depths, strict=True)):
-        if block_size and (block_size >= max(MIN_BLOCK_TOKENS, depths[first]) or size >= max(MIN_BLOCK_TOKENS, depth)):
+        is_block_full = block_size >= max(MIN_BLOCK_TOKENS, depths[first])
+        is_long_branch = size >= max(MIN_BLOCK_TOKENS, depth)
+        if block_size and (is_block_full or is_long_branch):
             yield first, row
             block_size = 0
-        first = first if block_size else row
+        if not block_size:
+            first = row
         block_size += size
     if block_size:
         yield first, len(sizes)

@@ -35,35 +35,52 @@ _BAD = {
 }  # fmt: skip
 
 
-def list_marks(row: Row) -> Iterator[tuple[str, bool | None]]:
+def list_quality_labels(row: Row) -> Iterator[tuple[str, bool | None]]:
     """Yield each quality column of the row or its `metadata`, with True (good), False (bad) or None (unclear)."""
     metadata = row.get("metadata")
     columns = list(row.items())
     if isinstance(metadata, Mapping):
         columns += metadata.items()
 
+    total_tests = _read_number(row.get("total"))
     for name, value in columns:
         key = name.lower()
         if value in (None, "", []) or key in _UNRELATED_COLUMNS:
             continue
         if key == "finish_reason":
             yield name, value not in ("length", "max_tokens", "content_filter")
-        elif key == "passed" and str(value).isdecimal() and (total := _read_number(row.get("total"))):
-            yield name, _read_number(value) == total
+        elif key == "passed" and str(value).isdecimal() and total_tests:
+            yield name, _read_number(value) == total_tests
         elif _GOOD_IF_TRUE.fullmatch(key):
             yield name, _read_words(value)
         elif _BAD_IF_TRUE.fullmatch(key):
-            if (word := str(value).lower()) in ("true", "1", "false", "0"):  # other text is not a flag
+            word = str(value).lower()
+            if word in ("true", "1", "false", "0"):  # other text is not a flag
                 yield name, word in ("false", "0")
         elif _SHARES.fullmatch(key):
-            number = _read_number(value)
-            # A share of 1 is good, a lower one is bad, and a value outside 0 to 1 is unclear.
-            yield name, None if number is None or not 0 <= number <= 1 else number == 1
+            yield name, _read_pass_rate(value)
         elif _SCORES.fullmatch(key):
-            number = _read_number(value)
-            yield name, None if number is None or 0 < number != 1 else number == 1
+            yield name, _read_score(value)
         elif _UNCLEAR_LABELS.fullmatch(key):
             yield name, None
+
+
+def _read_pass_rate(value: Any) -> bool | None:
+    """A rate of 1 is good, a lower one is bad, and a value outside 0 to 1 is unclear."""
+    rate = _read_number(value)
+    if rate is None or not 0 <= rate <= 1:
+        return None
+    return rate == 1
+
+
+def _read_score(value: Any) -> bool | None:
+    """A score of 1 is good, one up to 0 is bad, and any other is unclear."""
+    score = _read_number(value)
+    if score == 1:
+        return True
+    if score is None or score > 0:
+        return None
+    return False
 
 
 def _read_words(value: Any) -> bool | None:

@@ -54,7 +54,8 @@ class EvalHistory:
 
     @property
     def best(self) -> tuple[int, float] | None:
-        return min((row for row in self.rows if row[0] > 0), key=lambda row: row[1], default=None)
+        trained = [(step, loss) for step, loss in self.rows if step > 0]
+        return min(trained, key=lambda row: row[1], default=None)
 
     def exhausted(self, schedule: CheckpointSchedule) -> bool:
         """Tell whether the last `patience` evaluations all failed to improve."""
@@ -63,7 +64,8 @@ class EvalHistory:
 
         last_improved_loss = float("inf")
         evals_without_improvement = 0
-        for loss in (loss for step, loss in self.rows if step > 0):
+        trained_losses = [loss for step, loss in self.rows if step > 0]
+        for loss in trained_losses:
             if loss <= last_improved_loss - schedule.min_delta:
                 last_improved_loss = loss
                 evals_without_improvement = 0

@@ -116,9 +116,8 @@ def _score_batch(model: Any, batch: Batch, image_encoder: ImageEncoder | None, r
 
             all_logprobs = logits.log_softmax(dim=-1)  # (N, V)
             logprobs = all_logprobs.gather(-1, targets[:, None])[:, 0]  # (N,)
-            entropies = (
-                -(all_logprobs.exp() * all_logprobs).nan_to_num(0.0).sum(dim=-1)
-            )  # an impossible token gives 0 × -inf
+            # An impossible token gives 0 × -inf, which is NaN.
+            entropies = -(all_logprobs.exp() * all_logprobs).nan_to_num(0.0).sum(dim=-1)  # (N,)
             variances = torch.zeros_like(logprobs)
             if rounded_to is not None:
                 variances = compute_rounding_variance(logits, all_logprobs, targets, rounded_to)
@@ -182,7 +181,10 @@ def compute_rounding_variance(logits: Any, table: Any, targets: Any, dtype: str)
 def _group_into_batches(sequences: Sequence[TrainingExample], tree: bool) -> Iterator[list[int]]:
     """Group the sequences' indices into batches of at most BATCH_TOKENS: by their tokens for trees, else by length."""
     rows = [join_tokens(sequence) for sequence in sequences]
-    order = sorted(range(len(rows)), key=lambda index: rows[index] if tree else (len(rows[index]),))
+    if tree:
+        order = sorted(range(len(rows)), key=lambda index: rows[index])
+    else:
+        order = sorted(range(len(rows)), key=lambda index: len(rows[index]))
 
     batch: list[int] = []
     batch_tokens = 0  # the batch's tokens once this row is in it

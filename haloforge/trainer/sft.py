@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import floor
 from pathlib import Path
 from typing import Any
@@ -148,14 +148,16 @@ def run_sft(
     checkpoints = None
     if job.schedule is not None:
         checkpoint = Path(resume) if resume else None
+        history = read_eval_history(checkpoint) if checkpoint else EvalHistory()
+        ends_at = None if job.schedule.seconds is None else started_at + job.schedule.seconds
         checkpoints = CheckpointState(
             job.schedule,
             Path(out_dir),
-            read_eval_history(checkpoint) if checkpoint else EvalHistory(),
+            history,
             resume=checkpoint,
             best=Path(best) if best else checkpoint,
             on_checkpoint=on_checkpoint,
-            ends_at=None if job.schedule.seconds is None else started_at + job.schedule.seconds,
+            ends_at=ends_at,
         )
         if on_start is not None:
             on_start(checkpoints)
@@ -171,29 +173,42 @@ def run_sft(
         checkpointing = None if job.settings.gradient_checkpointing else "hardware.gradient_checkpointing"
         raise e.with_advice(f"data.max_seq_length: {e.fits}", checkpointing, "use a GPU with more memory") from None
 
-    cut_short = checkpoints is not None and checkpoints.is_cut_short
-    return SftReport(
+    report = SftReport(
         model_dir=str(model_dir),
         update=update,
         train_rows=len(train),
         eval_rows=len(held_out),
         too_long=len(job.rows) - len(train) - len(held_out),
         eval_loss=update.held_out_loss,
-        start_eval_loss=checkpoints.history.start if checkpoints else None,
-        best_step=checkpoints.history.best[0] if checkpoints and checkpoints.history.best else None,
-        stopped_early=checkpoints is not None and checkpoints.is_out_of_patience and not cut_short,
         notices=tuple(trainer.notices),
+    )
+    if checkpoints is None:
+        return report
+
+    best_step = None
+    if checkpoints.history.best:
+        best_step, _ = checkpoints.history.best
+    cut_short = checkpoints.is_cut_short
+    return replace(
+        report,
+        start_eval_loss=checkpoints.history.start,
+        best_step=best_step,
+        stopped_early=checkpoints.is_out_of_patience and not cut_short,
         cut_short=cut_short,
     )
 
 
 def split_rows(rows: Sequence[SftRow], share: float, seed: int) -> tuple[list[SftRow], list[SftRow]]:
     """Split rows into training and held-out rows, keeping all rows of one prompt on the same side."""
-    families = sorted(
-        {row.family for row in rows}, key=lambda family: hashlib.sha256(f"{seed}\0{family}".encode()).digest()
-    )
+
+    def shuffle_key(family: str) -> bytes:
+        return hashlib.sha256(f"{seed}\0{family}".encode()).digest()
+
+    families = sorted({row.family for row in rows}, key=shuffle_key)
     held_out = set(families[: floor(share * len(families))])
-    return [r for r in rows if r.family not in held_out], [r for r in rows if r.family in held_out]
+    train_rows = [row for row in rows if row.family not in held_out]
+    eval_rows = [row for row in rows if row.family in held_out]
+    return train_rows, eval_rows
 
 
 def count_long_rows(
@@ -210,7 +225,8 @@ def count_long_rows(
 
     def count_bytes(row: SftRow) -> int:
         repeated_prefix = row.form.gap.before if row.form.gap else ""
-        texts = (f"{row.prompt or ''}{repeated_prefix}{row.completion}", *(turn.text for turn in row.before))
+        last_exchange = f"{row.prompt or ''}{repeated_prefix}{row.completion}"
+        texts = [last_exchange] + [turn.text for turn in row.before]
         return sum(template_tokens + len(text.encode("utf-8", "replace")) for text in texts)
 
     def count_long(subset: Sequence[SftRow]) -> int:
@@ -220,7 +236,11 @@ def count_long_rows(
     others = candidates[:-TOKENISED_ROWS]
     largest = candidates[-TOKENISED_ROWS:]
     sample = others[:: 1 + len(others) // TOKENISED_ROWS]
-    return count_long(largest) + count_long(sample) * len(others) // max(1, len(sample)), len(sample) < len(others)
+
+    long_among_largest = count_long(largest)
+    long_among_others = count_long(sample) * len(others) // max(1, len(sample))
+    is_estimate = len(sample) < len(others)
+    return long_among_largest + long_among_others, is_estimate
 
 
 TOKENISED_ROWS = 500

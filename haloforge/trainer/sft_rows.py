@@ -1,6 +1,6 @@
-"""Reads SFT rows in the common dataset formats: plain texts, question and answer pairs, and conversations.
+"""Reads an SFT dataset into one row for each answer to train on, and reports what is left out.
 
-haloforge.model.rendering turns them into tokens.
+sft_formats.py parses the formats of datasets, and haloforge.model.rendering turns the rows into tokens.
 """
 
 from __future__ import annotations
@@ -11,23 +11,21 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Literal, NamedTuple
+from typing import Literal
 
 from haloforge.core.errors import BadInput
 from haloforge.core.gaps import GAP_KIND
 from haloforge.core.records import Form, ProjectForm, Turn
 from haloforge.judge.answers.lexing import measure_statements, shift_code
 from haloforge.judge.languages.sql.rows import is_sql_row
-from haloforge.judge.tasks.fields import read_first_field, read_text_field
-from haloforge.judge.tasks.files import Row, parse_structure, read_rows, shorten
+from haloforge.judge.tasks.fields import read_first_field
+from haloforge.judge.tasks.files import Row, read_rows
 from haloforge.judge.tasks.messages import (
     CONVERSATION_FIELDS,
     THOUGHT_FIELDS,
     add_thought,
     format_messages,
     is_conversation,
-    parse_turns,
-    read_weight,
 )
 from haloforge.judge.tasks.places import write_reference_answer
 from haloforge.judge.tasks.prompts import (
@@ -39,37 +37,27 @@ from haloforge.judge.tasks.prompts import (
     refuse_evaluation_data,
 )
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
-from haloforge.judge.tasks.templates import remove_end_mark, unwrap_prompt
-from haloforge.trainer.row_quality import list_marks
+from haloforge.trainer.row_quality import list_quality_labels
+from haloforge.trainer.sft_formats import (
+    EXPECTED_FORMS,
+    QUESTION_FIELDS_BY_ANSWER,
+    SYSTEM_FIELDS,
+    Message,
+    find_pair,
+    parse_conversation,
+)
 
 _log = logging.getLogger(__name__)
 
 TrainOn = Literal["all", "last"]
-EXPECTED_FORMS = 'expected "messages", "prompt" and "completion", or "text" (docs/guides/fine-tuning.md has all forms)'
-_PAIRS = {
-    "completion": ("prompt", "instruction", "question"),
-    "response": ("prompt", "instruction", "query", "question", "problem", "input"),
-    "output": ("instruction", "prompt", "question", "input"),
-    "answer": ("question", "prompt", "problem", "query", "instruction"),
-    "solution": ("question", "prompt", "problem", "instruction"),
-    "deepseek_solution": ("problem",),
-    "reference": ("prompt",),
-}
-"""Maps the name of an answer field to the possible names of its question field, in order of preference."""
-_QUESTIONS = ("prompt", "instruction", "question", "query", "problem")
-_USUAL_PAIRS = (
-    ("prompt", "completion"), ("prompt", "reference"), ("instruction", "output"), ("question", "answer"),
-    ("question", "solution"), ("problem", "solution"), ("problem", "deepseek_solution"),
-)  # fmt: skip
-"""Question and answer fields that always form a pair, whatever other fields the row has."""
 _NO_QUESTION = re.compile(r"[\s.?_–—-]*|\s*(?:n/a|nan|none|null)\s*", re.I)
 """Matches the placeholders that datasets use for a question that they may not redistribute."""
-_SYSTEM = ("system", "system_prompt", "system_message", "system_instruction")
 _SWITCHES = ("", "none", "on", "off", "true", "false", "low", "medium", "high")
 """In a reasoning field, these values are a setting and not a reasoning trace."""
 _CONTENT_FIELDS = (
-    *_SYSTEM, *CONVERSATION_FIELDS, *_PAIRS, "prompt", "instruction", "question", "query", "problem", "input",
-    "context", "text", "tools", "functions", "images", "image", "chosen", "rejected", "history", *THOUGHT_FIELDS,
+    *SYSTEM_FIELDS, *CONVERSATION_FIELDS, *QUESTION_FIELDS_BY_ANSWER,
+    "prompt", "instruction", "question", "query", "problem", "input", "context",
+    "text", "tools", "functions", "images", "image", "chosen", "rejected", "history", *THOUGHT_FIELDS,
     "rationale", "explanation", "code", "starter_code", "options", "choices", "documents",
 )  # fmt: skip
 """Fields that hold parts of a conversation, so the user is warned of any that is not trained on."""
@@ -110,15 +98,6 @@ class SftRow:
         return replace(self, completion=shift_code(code, margin, form.gap.language), form=form)
 
 
-class _Message(NamedTuple):
-    """One message of a row that is being parsed."""
-
-    role: str
-    text: str
-    weight: float | None = 1.0
-    """0 excludes the message from training. None marks it as part of the row's prompt."""
-
-
 @dataclass
 class _Findings:
     """Statistics and warnings about a file, which are reported once all of its rows have been read."""
@@ -131,7 +110,7 @@ class _Findings:
     left_out: Counter[str] = field(default_factory=Counter)
     sets: Counter[str] = field(default_factory=Counter)
     """The number of rows from each public dataset. The key "" counts all other rows."""
-    unclear_marks: dict[str, str] = field(default_factory=dict)
+    unclear_labels: dict[str, str] = field(default_factory=dict)
     """For each quality column with a value that is not understood, where in the file that first occurs."""
     thought_fields: set[str] = field(default_factory=set)
 
@@ -140,7 +119,7 @@ class _Findings:
         if self.thought_fields:
             names = " and ".join(sorted(self.thought_fields))
             _log.info("%s: the thoughts in %s are learnt with their answers", path, names)
-        for name, place in self.unclear_marks.items():
+        for name, place in self.unclear_labels.items():
             _log.warning(
                 '%s, %s: "%s" may say how good an answer is, but haloforge does not understand its value and trains on '
                 'such rows. Remove the bad ones, or mark them with "label": false',
@@ -178,11 +157,12 @@ def read_sft_rows(path: str | Path, train_on: TrainOn = "all", evaluation_data: 
                 findings.measured += 1
                 continue
 
-            findings.sets[set_format.name if set_format and _is_task(row) else ""] += 1
+            set_name = set_format.name if set_format and _is_task(row) else ""
+            findings.sets[set_name] += 1
             rows += parse_sft_row(row, train_on, findings.left_out)
-            for name, is_good in list_marks(row):
+            for name, is_good in list_quality_labels(row):
                 if is_good is None:
-                    findings.unclear_marks.setdefault(name, place)
+                    findings.unclear_labels.setdefault(name, place)
             findings.thought_fields |= _list_thought_fields(row)
         except BadInput as e:
             raise BadInput(f"{path}, {place}: {e}") from e
@@ -205,7 +185,7 @@ def _is_marked_for_evaluation(row: Row) -> bool:
 
 def _add_sql_schema(row: Row, folder: Path) -> Row:
     """Add the schema to a SQL task's prompt, as RAFT does. Any other row is returned unchanged."""
-    written_answer_fields = (*CONVERSATION_FIELDS, *_PAIRS.keys() - {"reference"})
+    written_answer_fields = (*CONVERSATION_FIELDS, *QUESTION_FIELDS_BY_ANSWER.keys() - {"reference"})
     if not is_sql_row(row) or read_first_field(row, written_answer_fields):
         return row
 
@@ -221,13 +201,15 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
         BadInput: the row has none of the known formats.
     """
     left_out = Counter() if left_out is None else left_out
-    for name, is_good in list_marks(row):
+    for name, is_good in list_quality_labels(row):
         if is_good is False:
             left_out[f'an answer that "{name}" marks as bad'] += 1
             return
 
     has_known_field = any(name in row for name in _CONTENT_FIELDS)
-    if not has_known_field and any(key.lower() in _PAIRS for key in row):  # such as Question and Response
+    if not has_known_field and any(
+        key.lower() in QUESTION_FIELDS_BY_ANSWER for key in row
+    ):  # such as Question and Response
         row = {key.lower(): value for key, value in row.items()}
 
     if row.get("tests_kind") == "project" and row.get("reference"):
@@ -237,7 +219,7 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
     if _is_task(row):
         row = _read_task(row)
 
-    used_fields, messages = _parse_conversation(row)
+    used_fields, messages = parse_conversation(row)
     messages = _add_thought_field(row, messages)
     for name in _CONTENT_FIELDS:
         if row.get(name) and name not in used_fields and not _repeats(row[name], messages):
@@ -252,7 +234,7 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
             yield _add_prefill(answer, row)
 
 
-def _add_thought_field(row: Row, messages: tuple[_Message, ...]) -> tuple[_Message, ...]:
+def _add_thought_field(row: Row, messages: tuple[Message, ...]) -> tuple[Message, ...]:
     """Add the row's separate reasoning field to its last answer, unless the messages already contain it."""
     name = next((name for name in THOUGHT_FIELDS if str(row.get(name)).lower() not in _SWITCHES), None)
     if not name or messages[-1].role != "assistant" or _repeats(row[name], messages):
@@ -280,13 +262,12 @@ def _list_thought_fields(row: Row) -> set[str]:
 
 
 def _list_answers(
-    conversation: tuple[_Message, ...], name: str, train_on: TrainOn, left_out: Counter[str]
+    conversation: tuple[Message, ...], name: str, train_on: TrainOn, left_out: Counter[str]
 ) -> Iterator[SftRow]:
     """Yield a row for each answer of a conversation that is trained on. `name` names its fields in an error."""
     first_question = next((number for number, turn in enumerate(conversation) if turn.role == "user"), 0)
-    preamble = [
-        turn for turn in conversation[:first_question] if turn.role != "assistant"
-    ]  # a greeting has no question
+    # An assistant's greeting answers no question, so it is dropped.
+    preamble = [turn for turn in conversation[:first_question] if turn.role != "assistant"]
     messages = _join_answers((*preamble, *conversation[first_question:]))
 
     def has_question(number: int) -> bool:
@@ -324,7 +305,7 @@ def _is_task(row: Row) -> bool:
     set_format = find_set_format(row)
     if set_format is None or read_first_field(row, CONVERSATION_FIELDS):
         return False
-    return set_format.name == "LeetCodeDataset" or _find_pair(row) is None
+    return set_format.name == "LeetCodeDataset" or find_pair(row) is None
 
 
 def _read_task(row: Row) -> Row:
@@ -343,36 +324,7 @@ def _read_task(row: Row) -> Row:
     return {**prompt_fields, "reference": task.reference.replace("\r\n", "\n"), "language": task.language}
 
 
-def _find_pair(row: Row) -> tuple[str, str] | None:
-    """Return the names of the row's question and answer fields."""
-    for answer, question_names in _PAIRS.items():
-        if row.get(answer) is None:
-            continue
-        question = read_first_field(row, question_names)
-        if question:
-            return question, answer
-    return None
-
-
-def _choose_question(row: Row, question_field: str, answer: str) -> str:
-    """Return the field that `answer` replies to, or raise BadInput if the row has two different questions."""
-    question = row[question_field]
-    if (question_field, answer) in _USUAL_PAIRS or not isinstance(question, str):
-        return question_field
-    if answer == "response" and all(row.get(name) for name in ("instruction", "seed")):
-        return "instruction"  # in self-oss-instruct, `prompt` is the text from which the row was generated
-
-    for name in _QUESTIONS:
-        other = row[name].strip() if isinstance(row.get(name), str) else ""
-        if other not in question and question.strip() not in other:
-            raise BadInput(
-                f'the row has two questions, "{question_field}" and "{name}", and nothing says which of them '
-                f'"{answer}" answers; remove the other one, or call it "system" if it is a system text'
-            )
-    return question_field
-
-
-def _repeats(value: object, messages: tuple[_Message, ...]) -> bool:
+def _repeats(value: object, messages: tuple[Message, ...]) -> bool:
     """Tell whether a field merely repeats a part of the conversation, or all of it as one text."""
     if not isinstance(value, str):
         return False
@@ -380,115 +332,9 @@ def _repeats(value: object, messages: tuple[_Message, ...]) -> bool:
     return is_part or all(turn.text.strip() in value for turn in messages)
 
 
-def _parse_conversation(row: Row) -> tuple[list[str], tuple[_Message, ...]]:
-    """Return the fields that were used, and their messages. A plain text becomes one message."""
-    system = next((name for name in _SYSTEM if row.get(name)), None)
-    preamble = (_Message("system", read_text_field(row, system) or ""),) if system else ()
-
-    name = read_first_field(row, CONVERSATION_FIELDS)
-    if name:
-        messages = _parse_messages(_decode_conversation(row[name]), name)
-        if messages[0].role != "system":
-            messages = (*preamble, *messages)
-        return [name], messages
-
-    pair = _find_pair(row)
-    if pair:
-        question, answer = pair
-        return _parse_pair(row, _choose_question(row, question, answer), answer, preamble)
-
-    plain = read_text_field(row, "text")
-    if plain:
-        name = read_first_field(row, ("prompt", "instruction", "question"))
-        if name and str(row[name]).strip() not in plain:
-            raise BadInput(
-                f'the row has "{name}" and "text", but the text does not contain the {name}. If the text is the '
-                f'answer, call it "completion"; if it is all there is to learn, remove "{name}"'
-            )
-        return ["text"], (_Message("user", plain),)
-
-    raise BadInput(f"the row has {', '.join(map(shorten, row)) or 'nothing'}; {EXPECTED_FORMS}")
-
-
-def _parse_pair(
-    row: Row, question: str, answer: str, preamble: tuple[_Message, ...]
-) -> tuple[list[str], tuple[_Message, ...]]:
-    """Parse a row with the fields `question` and `answer`. `preamble` is used if it has no other system message."""
-    used_fields = [question, answer]
-    prompt_messages = [turn._replace(weight=None) for turn in _parse_side(row, question, "user")]
-    answer_messages = list(_parse_side(row, answer, "assistant"))
-
-    if prompt_messages[-1].role == "assistant":  # the prompt ends with a prefill
-        prefill = prompt_messages.pop()
-        answer_messages[0] = answer_messages[0]._replace(text=prefill.text + answer_messages[0].text)
-    if answer == "reference" and "```" not in answer_messages[0].text:  # a task's reference answer is bare code
-        language = row.get("language") or ""
-        answer_messages = [_Message("assistant", f"```{language}\n{answer_messages[0].text.rstrip()}\n```")]
-    if question in ("instruction", "prompt") and row.get("input") and prompt_messages:  # Alpaca
-        prompt_messages[-1] = _Message("user", f"{prompt_messages[-1].text}\n\n{read_text_field(row, 'input')}")
-        used_fields.append("input")
-
-    history = list(_parse_history(row.get("history") or []))
-    used_fields.append("history")
-
-    # A system message at the head of the history or of the question moves to the front.
-    systems = [turn for turn in history[:1] + prompt_messages[:1] if turn.role == "system"]
-    others = [turn for turn in history + prompt_messages if turn not in systems]
-    return used_fields, (*(systems or preamble), *others, *answer_messages)
-
-
-def _parse_history(value: object) -> Iterator[_Message]:
-    """Parse LLaMA-Factory's `history`, a list of [question, answer] pairs, or a list of messages."""
-    pairs = parse_structure(value) if isinstance(value, str) else value
-    if is_conversation(pairs):
-        yield from _parse_messages(pairs, "history")
-        return
-
-    if not isinstance(pairs, list) or not all(map(_is_text_pair, pairs)):
-        raise BadInput(f"history is {shorten(value)}; expected a list of [question, answer]")
-    for question, answer in pairs:
-        yield _Message("user", question)
-        yield _Message("assistant", answer)
-
-
-def _is_text_pair(value: object) -> bool:
-    return isinstance(value, list) and len(value) == 2 and all(isinstance(text, str) for text in value)
-
-
-def _parse_side(row: Row, name: str, role: str) -> tuple[_Message, ...]:
-    """Parse a question or an answer, which is a text or a list of messages in TRL's format."""
-    value = _decode_conversation(row[name])
-    if is_conversation(value):
-        return _parse_messages(value, name)
-    if not isinstance(value, str):
-        raise BadInput(f"{name} is {shorten(value)}; expected a text, or a list of messages")
-    return _unwrap(_Message(role, value))
-
-
-def _unwrap(message: _Message) -> tuple[_Message, ...]:
-    """Strip chat template markup from a message, which may turn a question into several messages."""
-    if message.role == "assistant":
-        return (message._replace(text=remove_end_mark(message.text)),)
-    turns = unwrap_prompt(message.text) if message.role == "user" else ()
-    return tuple(_Message(turn.role, turn.text, weight=None) for turn in turns) or (message,)
-
-
-def _decode_conversation(value: object) -> object:
-    """Parse a text that holds a serialised list of messages. Any other value is returned unchanged."""
-    parsed = parse_structure(value) if isinstance(value, str) else value
-    return parsed if is_conversation(parsed) else value
-
-
-def _parse_messages(value: Any, name: str) -> tuple[_Message, ...]:
-    messages: list[_Message] = []
-    for turn, raw_message in zip(parse_turns(value, name), value, strict=True):
-        messages += _unwrap(_Message(turn.role, turn.text, read_weight(raw_message)))
-    return tuple(messages)
-
-
-def _join_answers(messages: tuple[_Message, ...]) -> tuple[_Message, ...]:
+def _join_answers(messages: tuple[Message, ...]) -> tuple[Message, ...]:
     """Merge consecutive assistant messages into one, preferring those that are trained on."""
-    joined: list[_Message] = []
+    joined: list[Message] = []
     for turn in messages:
         if joined and turn.role == joined[-1].role == "assistant":
             both = (joined.pop(), turn)

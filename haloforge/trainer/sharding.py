@@ -41,14 +41,15 @@ def shard_base(model: Any, device: torch.device) -> None:
 @contextmanager
 def hide_shards(model: Any) -> Iterator[None]:
     """Make each shard look like a whole weight inside the block, or PEFT would size an adapter by the shard."""
-    shards = [
-        (module, name, weight)
-        for module in model.modules()
-        for name, weight in module.named_parameters(recurse=False)
-        if isinstance(weight, DTensor)
-    ]
+    shards = []
+    for module in model.modules():
+        for name, weight in module.named_parameters(recurse=False):
+            if isinstance(weight, DTensor):
+                shards.append((module, name, weight))
+
     for module, name, weight in shards:
-        setattr(module, name, torch.nn.Parameter(weight.to_local().new_zeros(()).expand(weight.shape), False))
+        placeholder = weight.to_local().new_zeros(()).expand(weight.shape)
+        setattr(module, name, torch.nn.Parameter(placeholder, requires_grad=False))
     try:
         yield
     finally:

@@ -31,7 +31,7 @@ class WeightMasks(TrainerCallback):
         self.masks: dict[str, torch.Tensor] = {}
         if resume:
             saved = load_file(resume / MASKS_FILE)
-            self.masks = {name: saved[name].to(p.device) for name, p in self.weights.items()}
+            self.masks = {name: saved[name].to(weight.device) for name, weight in self.weights.items()}
         self._gradients: dict[str, torch.Tensor] = {}
 
     def write(self, folder: Path) -> None:
@@ -44,21 +44,22 @@ class WeightMasks(TrainerCallback):
     def on_pre_optimizer_step(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         if not self.masks:
             share = 1 - self.settings.sparsity_ratio
-            self.masks = {
-                name: mask_largest(get_gradient(p).abs(), round(share * p.numel())) for name, p in self.weights.items()
-            }
+            for name, weight in self.weights.items():
+                count = round(share * weight.numel())
+                self.masks[name] = mask_largest(get_gradient(weight).abs(), count)
+
         if self._revises(state.global_step):
-            self._gradients = {name: get_gradient(p).abs() for name, p in self.weights.items()}
-        for name, p in self.weights.items():
-            get_gradient(p).mul_(self.masks[name])
+            self._gradients = {name: get_gradient(weight).abs() for name, weight in self.weights.items()}
+        for name, weight in self.weights.items():
+            get_gradient(weight).mul_(self.masks[name])
 
     @torch.no_grad()
     def on_optimizer_step(self, args: Any, state: Any, control: Any, optimizer: Any = None, **_: Any) -> None:
         if self._gradients:
             self._revise(optimizer)
             self._gradients = {}
-        for name, p in self.weights.items():
-            p.copy_(torch.where(self.masks[name], p, self.initial[name]))
+        for name, weight in self.weights.items():
+            weight.copy_(torch.where(self.masks[name], weight, self.initial[name]))
 
     def _revise(self, optimizer: Any) -> None:
         for name, weight in self.weights.items():

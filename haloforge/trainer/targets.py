@@ -78,11 +78,10 @@ def _warn_of_overridden(config: RaftConfig | SftConfig, adapter: str) -> None:
     adapter_config = {"use_rslora": False} | read_adapter_config(adapter)
     for name, value in config.lora.model_dump(mode="json", exclude_unset=True).items():
         adapter_value = adapter_config.get(name, adapter_config.get(f"lora_{name}"))
-        is_same = (
-            {*value} == {*adapter_value}
-            if isinstance(value, list) and isinstance(adapter_value, list)
-            else value in (adapter_value, "auto")
-        )
+        if isinstance(value, list) and isinstance(adapter_value, list):
+            is_same = set(value) == set(adapter_value)
+        else:
+            is_same = value in (adapter_value, "auto")
         if not is_same:
             log.warning(
                 "lora.%s %s has no effect: the adapter %s is continued with %s", name, value, adapter, adapter_value
@@ -94,7 +93,8 @@ def _warn_of_overridden(config: RaftConfig | SftConfig, adapter: str) -> None:
 def _check_targets(targets: tuple[str, ...], model_dir: str) -> None:
     """Check that the target modules exist. Before a download, that is known only for the usual model types."""
     shapes = read_weight_shapes(model_dir)
-    modules = {f".{_WEIGHT.sub('', name)}" for name, shape in shapes.items() if _WEIGHT.search(name) and len(shape) > 1}
+    matrices = [name for name, shape in shapes.items() if _WEIGHT.search(name) and len(shape) > 1]
+    modules = {"." + _WEIGHT.sub("", name) for name in matrices}
     available = select_linear_layers(shapes).names
     if not available:
         if read_text_config(model_dir).get("model_type") not in USUAL_MODEL_TYPES:
@@ -104,7 +104,10 @@ def _check_targets(targets: tuple[str, ...], model_dir: str) -> None:
         targets = tuple(name.rpartition(".")[2] for name in targets)
     modules.add(".lm_head")  # a head that is tied to the embedding is not stored
 
-    absent = [name for name in targets if not any(module.endswith(f".{name}") for module in modules)]
+    def exists(target: str) -> bool:
+        return any(module.endswith(f".{target}") for module in modules)
+
+    absent = [name for name in targets if not exists(name)]
     problem = f"{model_dir} has no such modules; it has {', '.join(available)}: choose from these, or leave it at auto"
     if len(absent) == len(targets):
         raise BadInput(f"lora.target_modules is {', '.join(targets) or 'empty'}, but {problem}")
@@ -123,9 +126,10 @@ def select_linear_layers(shapes: Shapes) -> Targets:
     modules_by_stack: dict[str, set[str]] = {}
     for name, shape in shapes.items():
         if match := _IN_LAYER.match(name):
-            weights_by_stack[match[1]] += prod(shape)
+            stack, _, name_in_layer = match.groups()
+            weights_by_stack[stack] += prod(shape)
             if len(shape) == 2 and _WEIGHT.search(name):
-                modules_by_stack.setdefault(match[1], set()).add(_WEIGHT.sub("", match[3]))
+                modules_by_stack.setdefault(stack, set()).add(_WEIGHT.sub("", name_in_layer))
     if not weights_by_stack:
         return Targets(())
 
@@ -149,7 +153,9 @@ def select_linear_layers(shapes: Shapes) -> Targets:
 def _list_last_names(modules: set[str]) -> tuple[str, ...]:
     """List the distinct last components of the module names, the usual projections first."""
     names = {module.rpartition(".")[2] for module in modules}
-    return (*(name for name in PROJECTIONS if name in names), *sorted(names - set(PROJECTIONS)))
+    usual = [name for name in PROJECTIONS if name in names]
+    others = sorted(names - set(PROJECTIONS))
+    return tuple(usual + others)
 
 
 def find_linear_layers(model_dir: str, trust_remote_code: bool) -> Targets:
@@ -162,11 +168,13 @@ def find_linear_layers(model_dir: str, trust_remote_code: bool) -> Targets:
 
 
 def _find_servable_layers(model_dir: str, trust_remote_code: bool) -> Targets:
-    if (targets := select_linear_layers(read_weight_shapes(model_dir))).names:
+    targets = select_linear_layers(read_weight_shapes(model_dir))
+    if targets.names:
         return targets
     if read_config(model_dir).get("model_type") in USUAL_MODEL_TYPES:
         return Targets(PROJECTIONS)
     tensors = build_on_meta_device(model_dir, trust_remote_code).state_dict()
-    if (targets := select_linear_layers({name: list(tensor.shape) for name, tensor in tensors.items()})).names:
+    targets = select_linear_layers({name: list(tensor.shape) for name, tensor in tensors.items()})
+    if targets.names:
         return targets
     raise BadInput(f"no linear layers are found in {model_dir}: name those to adapt in lora.target_modules")

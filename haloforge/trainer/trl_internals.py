@@ -162,7 +162,7 @@ class LeanTrainer(SFTTrainer):
         if not torch.isfinite(loss):
             raise LossNotFinite(
                 f"loss is {loss.item()} at optimizer step {self.state.global_step + 1}: lower training.learning_rate, "
-                "or check the start checkpoint"
+                "or check the starting model"
             )
         return loss
 

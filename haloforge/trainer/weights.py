@@ -44,8 +44,11 @@ def use_weights(model: Any, change: Callable[[], None]) -> Iterator[None]:
 
 def measure_change(model: Any, before: Weights) -> float:
     """Return the L2 norm of the weights' change since `before`, divided by the norm of `before`."""
-    squared_change = sum(
-        float((weight.detach() - before[name]).double().square().sum()) for name, weight in get_trainable(model).items()
-    )
-    squared_norm = sum(float(tensor.double().square().sum()) for tensor in before.values())
+    changes = (weight.detach() - before[name] for name, weight in get_trainable(model).items())
+    squared_change = sum(map(_sum_squares, changes))
+    squared_norm = sum(map(_sum_squares, before.values()))
     return float((squared_change / squared_norm) ** 0.5)
+
+
+def _sum_squares(tensor: Any) -> float:
+    return float(tensor.double().square().sum())

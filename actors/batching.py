@@ -75,7 +75,8 @@ class RequestBatcher:
             while self._futures:
                 call = self._actor.collect.options(name="collect samples").remote()
                 for sample in await await_result(call, self._name):
-                    if (future := self._futures.pop(sample.id, None)) and not future.done():
+                    future = self._futures.pop(sample.id, None)
+                    if future and not future.done():
                         future.set_result(sample)
         except Exception as e:
             self._fail(list(self._futures), e)
@@ -84,5 +85,6 @@ class RequestBatcher:
 
     def _fail(self, ids: Iterable[str], error: Exception) -> None:
         for id_ in ids:
-            if (future := self._futures.pop(id_, None)) and not future.done():
+            future = self._futures.pop(id_, None)
+            if future and not future.done():
                 future.set_exception(error)

@@ -56,8 +56,9 @@ async def await_result(call: Any, actor: str, timeout_s: float | None = None) ->
         if isinstance(e.cause, FULL_STORE_ERRORS):
             raise e.cause from None
         error = e.cause if isinstance(e.cause, HaloforgeError) else RunStopped(repr(e.cause))
-        error_class = ProcessLost if type(error) is RunStopped and DEVICE_ERROR.search(str(error)) else type(error)
-        raise error_class(f"{actor}{_node(e)}: {error}") from None
+        is_device_failure = type(error) is RunStopped and DEVICE_ERROR.search(str(error))
+        error_class = ProcessLost if is_device_failure else type(error)
+        raise error_class(f"{actor}{_describe_node(e)}: {error}") from None
     except LOST_WORKER_ERRORS as e:
         cause = str(e).partition("OOM kill reason")[0]  # pages of Ray's statistics follow
         raise ProcessLost(f"{actor} died: {' '.join(cause.split())}") from None
@@ -99,7 +100,7 @@ async def run_in_background() -> AsyncIterator[Callable[[Coroutine[Any, Any, Non
                 log.debug("work in the background had failed: %r", outcome)
 
 
-def _node(error: RayTaskError) -> str:
+def _describe_node(error: RayTaskError) -> str:
     """Return " on node IP" for a failed call. Ray names the node only in the first line of the remote traceback."""
     match = re.search(r"\(pid=\d+, ip=([^,)]+)", str(error))
     return f" on node {match[1]}" if match else ""

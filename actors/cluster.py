@@ -1,8 +1,4 @@
-"""Connects to a Ray cluster, or starts a local Ray that ends with this process.
-
-`ray.init` waits up to two minutes for a cluster and then does not say what was wrong. So the port, the protocol, the
-token and this machine's membership are checked first, which takes milliseconds.
-"""
+"""Connects to a Ray cluster, or starts a local Ray that ends with this process."""
 
 from __future__ import annotations
 
@@ -11,7 +7,6 @@ import contextlib
 import gc
 import logging
 import os
-import socket
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -20,12 +15,12 @@ from pathlib import Path
 from typing import Any
 
 import ray
-from ray.exceptions import RayError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 import haloforge
 from haloforge.actors import ray_internals
 from haloforge.actors.calls import CALL_TIMEOUT_S, await_result, translate_ray_errors
+from haloforge.actors.connection_checks import check_joined, check_port_free, check_reachable
 from haloforge.actors.working_dir import check_size
 from haloforge.config import ClusterBlock
 from haloforge.core import paths
@@ -41,8 +36,6 @@ from haloforge.progress.terminal import Terminated, is_debug_on, summarise_error
 
 log = logging.getLogger("haloforge")
 
-CONNECT_TIMEOUT_S = 10.0
-"""A cluster's port must answer within this many seconds."""
 SETTLE_TIMEOUT_S = 5.0
 """Ray gets this many seconds to free the CPUs of actors that have just ended."""
 GPU_TIMEOUT_S = 1800.0
@@ -59,6 +52,7 @@ START_TIMEOUTS = {
     "RAY_DASHBOARD_SUBPROCESS_MODULE_WAIT_READY_TIMEOUT": str(START_TIMEOUT_S),
 }
 """Ray reads its start-up limits from these variables. Values that the user has set are kept."""
+CACHE_PATTERNS = ["__pycache__", "*.pyc"]
 
 
 @dataclass(frozen=True)
@@ -167,7 +161,7 @@ def connect(
 
     if joins_running_cluster:
         if address:
-            check_answers(address, "cluster.address" if settings.address else "RAY_ADDRESS")
+            check_reachable(address, "cluster.address" if settings.address else "RAY_ADDRESS")
             check_joined(address)
             options["address"] = address
         if settings.dashboard_port:
@@ -211,7 +205,7 @@ def connect(
 def _warn_of_running_head() -> None:
     if head := ray_internals.find_last_cluster():
         with contextlib.suppress(BadInput):  # that cluster is no longer running
-            check_answers(head, "its address")
+            check_reachable(head, "its address")
             log.warning(
                 "a Ray cluster runs at %s, but this command starts a second Ray, without that one's other machines: "
                 "to use the cluster, put RAY_ADDRESS=%s before the command",
@@ -240,8 +234,8 @@ def _start_local(options: dict[str, Any]) -> Any:
     Raises RunStopped if the second try fails too.
     """
     devices.move_amd_visibility()
-    for leash_name, value in START_TIMEOUTS.items():
-        os.environ.setdefault(leash_name, value)
+    for variable, value in START_TIMEOUTS.items():
+        os.environ.setdefault(variable, value)
     os.environ.setdefault("RAY_worker_niceness", "0")  # at Ray's default of 15, a busy program takes 96% of a core
     if "RAY_DASHBOARD_STARTUP_TIMEOUT_S" not in os.environ:  # Ray reads this one when it is imported
         ray_internals.wait_for_dashboard(START_TIMEOUT_S)
@@ -250,9 +244,8 @@ def _start_local(options: dict[str, Any]) -> Any:
         leash_name = leash.make_token()
         os.environ[leash_name] = "1"
         session_folder = sockets.make_socket_folder(*sockets.RAY_SOCKET_FOLDER)
-        leash.kill_at_exit(
-            leash_name, folders=(session_folder,), spared=ADDRESS_VARIABLE
-        )  # a step holds Ray's log files open
+        # A step of `improve` holds Ray's log files open, and must not be killed for that.
+        leash.kill_at_exit(leash_name, folders=(session_folder,), spared=ADDRESS_VARIABLE)
         agent_ports = sockets.find_free_ports(len(ray_internals.AGENT_PORTS))
 
         started_at = time.monotonic()
@@ -284,93 +277,11 @@ def _start_local(options: dict[str, Any]) -> Any:
     raise AssertionError("the second try returns or raises")
 
 
-TOKEN_REMEDY = (
-    "copy ~/.ray/auth_token of the head node to the same place here (chmod 600), or set RAY_AUTH_TOKEN_PATH to a copy"
-)
-
-
-def check_answers(address: str, key: str) -> None:
-    """Raise BadInput unless a Ray head listens at host:port. `key` names the setting that the address came from."""
-    host, colon, port = address.rpartition(":")
-    if address == "auto":
-        return
-    if not colon or not port.isdigit() or "/" in host:
-        raise BadInput(f"{key} is {address!r}, but must be host:port of the head node's Ray, such as 10.0.0.1:6379")
-
-    try:
-        with socket.create_connection((host.strip("[]"), int(port)), timeout=CONNECT_TIMEOUT_S) as connection:
-            connection.sendall(HTTP2_HELLO)
-            answer = connection.recv(9)
-    except OSError as e:
-        raise BadInput(
-            f"no Ray cluster answers at {address} ({key}): {e.strerror or e}; start it there (cluster/head.sh), open "
-            f"port {port} in its firewall, or unset {key} to run on this machine alone"
-        ) from e
-
-    # The fourth byte of an HTTP/2 frame's 9-byte header is its type.
-    if answer[3:4] != HTTP2_SETTINGS and os.environ.get("RAY_USE_TLS") != "1":
-        raise BadInput(
-            f"what listens at {address} ({key}) is not Ray's own port: use the one that cluster/head.sh prints for "
-            "joining (6379 by default), not the dashboard's"
-        )
-
-
-HTTP2_HELLO = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 0, 4, 0, 0, 0, 0, 0])
-"""The first bytes of a gRPC client. A server answers with its own SETTINGS frame, before it checks any token."""
-HTTP2_SETTINGS = b"\x04"
-
-
-def open_head_client(address: str) -> Any:
-    """Return a client of the head's control service (GCS). Raises BadInput if it refuses this machine's token."""
-    try:
-        return ray_internals.make_head_client(address)
-    except (RayError, RuntimeError) as e:
-        if "uthentic" in f"{type(e).__name__} {e}":  # "Authentication" or "unauthenticated"
-            raise BadInput(f"the cluster at {address} refuses this machine's token; {TOKEN_REMEDY}") from e
-        raise BadInput(
-            f"Ray at {address} does not answer: {summarise_error(e)}; start it again there (cluster/head.sh)"
-        ) from e
-
-
-def check_joined(address: str) -> None:
-    """Raises BadInput if this machine is not a node of the cluster. A driver needs Ray on its own machine."""
-    if address == "auto":
-        return
-    nodes = open_head_client(address).get_all_node_info(timeout=CONNECT_TIMEOUT_S).values()
-    addresses = sorted({node.node_manager_address for node in nodes if node.state == 0})  # 0: alive
-    if not any(map(_is_ours, addresses)):
-        raise BadInput(
-            f"this machine is none of the nodes of the cluster at {address} ({', '.join(addresses)}): join it with "
-            "cluster/join.sh, or submit the run with cluster/submit.sh"
-        )
-
-
-def _is_ours(address: str) -> bool:
-    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
-        try:
-            probe.bind((address, 0))
-        except OSError:
-            return False
-    return True
-
-
-def check_port_free(port: int) -> None:
-    """Raises BadInput if the dashboard's port is already in use."""
-    try:
-        socket.create_server(("127.0.0.1", port)).close()
-    except OSError as e:
-        reason = os.strerror(e.errno or 0)
-        raise BadInput(f"cannot use cluster.dashboard_port {port}: {reason}; choose another port, or unset it") from e
-
-
 def _build_code_environment() -> dict[str, Any]:
     """Return the runtime environment that uploads this driver's haloforge to every node."""
     folder = Path(haloforge.__path__[0])
     check_size(folder, excludes=CACHE_PATTERNS)
     return {"py_modules": [str(folder)], "excludes": CACHE_PATTERNS}
-
-
-CACHE_PATTERNS = ["__pycache__", "*.pyc"]
 
 
 def list_settled_nodes(known: Node | None = None) -> tuple[Node, ...]:
@@ -382,7 +293,8 @@ def list_settled_nodes(known: Node | None = None) -> tuple[Node, ...]:
     deadline = time.monotonic() + SETTLE_TIMEOUT_S
     while True:
         nodes = tuple(known if known and node.id == known.id else node for node in list_nodes())
-        is_settling = any(node.free_cpus < node.cpus or node.taken_gpus for node in nodes if node is not known)
+        others = [node for node in nodes if node is not known]
+        is_settling = any(node.free_cpus < node.cpus or node.taken_gpus for node in others)
         if not is_settling or time.monotonic() >= deadline:
             return nodes
         time.sleep(0.2)
@@ -391,21 +303,26 @@ def list_settled_nodes(known: Node | None = None) -> tuple[Node, ...]:
 def list_nodes() -> tuple[Node, ...]:
     """List the living nodes with their free resources, the driver's node first."""
     driver_node_id = ray.get_runtime_context().get_node_id()
-    free = ray_internals.read_free_resources()
-    nodes = [
-        Node(
+    free_by_node = ray_internals.read_free_resources()
+
+    nodes = []
+    for entry in ray.nodes():
+        if not entry["Alive"]:
+            continue
+        total = entry["Resources"]
+        free = free_by_node.get(entry["NodeID"], {})
+        free_gpus = int(free.get("GPU", 0))
+        node = Node(
             id=entry["NodeID"],
             ip=entry["NodeManagerAddress"],
             host=entry["NodeManagerHostname"],
-            cpus=int(entry["Resources"].get("CPU", 0)),
-            free_cpus=int(free.get(entry["NodeID"], {}).get("CPU", 0)),
-            gpus=int(free.get(entry["NodeID"], {}).get("GPU", 0)),
-            taken_gpus=int(entry["Resources"].get("GPU", 0)) - int(free.get(entry["NodeID"], {}).get("GPU", 0)),
+            cpus=int(total.get("CPU", 0)),
+            free_cpus=int(free.get("CPU", 0)),
+            gpus=free_gpus,
+            taken_gpus=int(total.get("GPU", 0)) - free_gpus,
         )
-        for entry in ray.nodes()
-        if entry["Alive"]
-    ]
-    return tuple(sorted(nodes, key=lambda entry: (entry.id != driver_node_id, entry.ip)))
+        nodes.append(node)
+    return tuple(sorted(nodes, key=lambda node: (node.id != driver_node_id, node.ip)))
 
 
 def get_node_gpus(node: Node) -> tuple[Gpu, ...]:

@@ -11,7 +11,8 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from haloforge.actors import ray_internals
-from haloforge.actors.cluster import check_answers, connect
+from haloforge.actors.cluster import connect
+from haloforge.actors.connection_checks import check_reachable
 from haloforge.actors.cpu_plan import spread_verifiers
 from haloforge.actors.joining_nodes import admit_joining_nodes
 from haloforge.actors.pool import VerifierPool
@@ -38,7 +39,7 @@ def resolve_address(address: str) -> str:
             raise BadInput(
                 "--cluster: no Ray runs on this machine; start one with cluster/head.sh, or use --cluster HOST:PORT"
             )
-    check_answers(address, "--cluster")
+    check_reachable(address, "--cluster")
     return address
 
 

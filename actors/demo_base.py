@@ -26,7 +26,7 @@ log = logging.getLogger("haloforge")
 async def ensure_trained(
     start: StartPoint, cluster: Cluster, place: TrainingPlacement, progress: ProgressListener
 ) -> StartPoint:
-    """Return a start point that can be loaded, after training it if it is a demo's base that is not cached yet.
+    """Return a loadable starting model, after training it if it is a demo's base that is not cached yet.
 
     Args:
         place: where a text-only base is trained.

@@ -13,7 +13,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import ray
 
@@ -21,7 +21,7 @@ from haloforge.actors.cluster import Cluster, Node, connect, get_node_gpus, list
 from haloforge.actors.generator import RayGenerator
 from haloforge.config import ClusterBlock
 from haloforge.core.errors import HaloforgeError
-from haloforge.engine.settings import EngineSettings, can_stand_in
+from haloforge.engine.settings import EngineSettings, can_reuse_engine
 from haloforge.processes import engine_link
 from haloforge.progress.terminal import ERROR_FILE_VARIABLE, exit_on_error
 
@@ -48,7 +48,15 @@ class EngineOrder:
         """Whether an engine that was started for this order can be reused for `other`."""
         ours = (self.node.id, self.cpus, self.gpus, self.env, self.weights)
         theirs = (other.node.id, other.cpus, other.gpus, other.env, other.weights)
-        return ours == theirs and can_stand_in(self.settings, other.settings)
+        return ours == theirs and can_reuse_engine(self.settings, other.settings)
+
+
+class _KeptEngine(NamedTuple):
+    order: EngineOrder
+    generator: RayGenerator
+
+    def is_healthy(self) -> bool:
+        return bool(_await(self.generator.status()).get("healthy"))
 
 
 class EngineServer:
@@ -57,7 +65,7 @@ class EngineServer:
     def __init__(self, until_end: ExitStack) -> None:
         self._until_end = until_end
         self._cluster: Cluster | None = None
-        self._engine: tuple[EngineOrder, RayGenerator] | None = None
+        self._engine: _KeptEngine | None = None
 
     def describe_cluster(self, settings: ClusterBlock, debug: bool) -> Cluster:
         """Start or join Ray at the first call. Return the cluster as it would be without the kept engine."""
@@ -67,28 +75,30 @@ class EngineServer:
             name = Path(address).parent.name.removeprefix("haloforge-")
             self._cluster = self._until_end.enter_context(connect(name, settings))
             return self._cluster
-        return replace(self._cluster, nodes=list_settled_nodes(self._engine[0].node if self._engine else None))
 
-    def provide_engine(self, needed: EngineOrder, roomy: EngineSettings) -> bool:
-        """Reuse the running engine if it is healthy and fits `needed`; otherwise create one with the settings `roomy`.
+        engine_node = self._engine.order.node if self._engine else None
+        return replace(self._cluster, nodes=list_settled_nodes(engine_node))
 
-        `roomy` may allow longer sequences than `needed`, so that later steps can reuse the engine too. Returns whether
+    def provide_engine(self, needed: EngineOrder, settings: EngineSettings) -> bool:
+        """Reuse the running engine if it is healthy and fits `needed`; otherwise create one with `settings`.
+
+        These may allow longer sequences than `needed`, so that later steps can reuse the engine too. Returns whether
         the engine was reused. The step finds the actor by its name.
         """
-        if self._engine and self._engine[0].serves(needed) and _await(self._engine[1].status()).get("healthy"):
+        if self._engine and self._engine.order.serves(needed) and self._engine.is_healthy():
             return True
 
         self.release_engine()
         node = replace(needed.node, gpu_readings=get_node_gpus(needed.node)) if needed.gpus else needed.node
-        order = replace(needed, settings=roomy, node=node)
-        self._engine = order, order.create_generator()
+        order = replace(needed, settings=settings, node=node)
+        self._engine = _KeptEngine(order, order.create_generator())
         return False
 
     def release_engine(self, only_gpu: bool = False) -> None:
-        if self._engine is None or (only_gpu and not self._engine[0].gpus):
+        if self._engine is None or (only_gpu and not self._engine.order.gpus):
             return
 
-        generator = self._engine[1]
+        generator = self._engine.generator
         self._engine = None
         _await(generator.close())
         generator.kill()
@@ -100,9 +110,12 @@ class EngineServer:
 
     def serve_step(self, step: Connection) -> None:
         """Answer a step's calls until it is done. Raises EOFError or OSError if the step disconnects early."""
-        while (call := step.recv())[0] != engine_link.DONE:
+        while True:
+            method, *arguments = step.recv()
+            if method == engine_link.DONE:
+                return
             try:
-                reply = getattr(self, call[0])(*call[1:])
+                reply = getattr(self, method)(*arguments)
             except HaloforgeError as e:
                 reply = e
             step.send(reply)

@@ -81,10 +81,11 @@ async def start_actors(cluster: Cluster, start: StartPoint, plan: ClusterPlan) -
 async def start_sampling_actors(
     cluster: Cluster, start: StartPoint, plan: ClusterPlan
 ) -> AsyncIterator[tuple[RayGenerator, VerifierPool]]:
-    """Start a generator that serves the start point, and the verifiers, but no trainer."""
+    """Start a generator that serves the starting model, and the verifiers, but no trainer."""
     base = await ensure_base_model(cluster, plan.generator, start.base_dir)
     order = order_engine(start, plan, base)
-    generator = obtain_generator(cluster, start, plan, order, can_stay=order.settings.lora or not start.adapter_dir)
+    keep_running = order.settings.lora or not start.adapter_dir
+    generator = obtain_generator(cluster, start, plan, order, keep_running)
     verifiers = create_verifier_pool(plan)
 
     await asyncio.gather(generator.start(), verifiers.start())
@@ -102,8 +103,8 @@ def _create_generators(cluster: Cluster, start: StartPoint, plan: ClusterPlan, b
     orders = [order_engine(start, plan, bases[node], number) for number, (node, _) in enumerate(plan.engines)]
 
     # On a GPU, an engine that runs beside a trainer gets less memory than one that only evaluates, so it is not kept.
-    can_stay = plan.gpus.mode == "cpu" and not sync_restarts_engine(start, plan)
-    first = obtain_generator(cluster, start, plan, orders[0], can_stay)
+    keep_running = plan.gpus.mode == "cpu" and not sync_restarts_engine(start, plan)
+    first = obtain_generator(cluster, start, plan, orders[0], keep_running)
     others = [order.create_generator(number) for number, order in enumerate(orders[1:], start=1)]
     return EngineGroup([first, *others])
 
@@ -124,12 +125,12 @@ def order_engine(start: StartPoint, plan: ClusterPlan, base: str, number: int = 
 
 
 def obtain_generator(
-    cluster: Cluster, start: StartPoint, plan: ClusterPlan, order: EngineOrder, can_stay: bool
+    cluster: Cluster, start: StartPoint, plan: ClusterPlan, order: EngineOrder, keep_running: bool
 ) -> RayGenerator:
-    """Return the first generator. If there is an engine server and `can_stay` is set, the server keeps the engine."""
+    """Return the first generator. With `keep_running`, the engine server keeps the engine, if there is a server."""
     if cluster.engine_server is None:
         return order.create_generator()
-    if not can_stay:
+    if not keep_running:
         cluster.engine_server.call("release_engine")
         return order.create_generator()
 
@@ -231,7 +232,7 @@ def build_engine_settings(start: StartPoint, plan: ClusterPlan) -> EngineSetting
         model_dir=start.base_dir,
         dtype=generation.dtype,
         max_model_len=plan.max_model_len,
-        max_num_seqs=min(config.in_flight, plan.gpus.most_requests or config.in_flight),
+        max_num_seqs=min(config.in_flight, plan.gpus.max_requests or config.in_flight),
         threads=plan.cpus.generator_threads,
         workers=generation.tensor_parallel,
         max_lora_rank=rank,

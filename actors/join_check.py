@@ -17,14 +17,16 @@ def fetch_head_versions(address: str) -> dict[str, str]:
         BadInput: the token is wrong, or no Ray head listens at the address.
     """
     from haloforge.actors import ray_internals
-    from haloforge.actors.cluster import check_answers, open_head_client
+    from haloforge.actors.connection_checks import check_reachable, open_head_client
 
-    check_answers(address, "ADDRESS")
+    check_reachable(address, "ADDRESS")
     client = open_head_client(address)
     nodes = client.get_all_node_info(timeout=10).values()
     labels = next((dict(node.labels) for node in nodes if node.is_head_node), {})
     versions = ray_internals.read_head_versions(client)
-    return versions | ({"haloforge": labels["haloforge"]} if labels.get("haloforge") else {})
+    if labels.get("haloforge"):
+        return versions | {"haloforge": labels["haloforge"]}
+    return versions
 
 
 def check_versions(address: str) -> str:

@@ -121,7 +121,10 @@ async def watch_gpus(
     """Poll the actors' GPUs while the block runs. An actor on a node without a GPU is asked only once."""
 
     async def watch(name: str) -> None:
-        while (status := await actors[name]()).get("gpus"):
+        while True:
+            status = await actors[name]()
+            if not status.get("gpus"):
+                return
             metrics.gpus(name, status)
             await asyncio.sleep(POLL_INTERVAL_S)
 

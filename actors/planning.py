@@ -90,7 +90,8 @@ async def plan_cluster(
     """
     placement = config.placement
     if cluster.can_grow and placement.mode in ("shared", "sleep", "split"):
-        await cluster.wait_for_gpus(2 if placement.mode == "split" and trains else 1, f"placement {placement.mode}")
+        needed_gpus = 2 if placement.mode == "split" and trains else 1
+        await cluster.wait_for_gpus(needed_gpus, f"placement {placement.mode}")
     generator, trainer = _choose_nodes(cluster, config, trains)
 
     languages = languages_of(task for task in prompts if not task.place)  # a mined project has its own tools
@@ -115,9 +116,10 @@ async def plan_cluster(
             detect_node_device(cluster, trainer, trains_on_gpu),
         )
         ram = read_memory_bytes(Path("/"), "MemTotal") if generator is trainer is cluster.here else None
-        gpus = Sizing(
-            resolved_config, model_dir, prompt_tokens, engine_gpus, trainer_gpus, trains, ram, sizes
-        ).plan_and_warn()
+        sizing = Sizing(
+            resolved_config, model_dir, prompt_tokens, engine_gpus, trainer_gpus, trains=trains, ram=ram, prompts=sizes
+        )
+        gpus = sizing.plan_and_warn()
 
     on_gpu = gpus.mode != "cpu"
     if not on_gpu:
@@ -139,12 +141,16 @@ async def plan_cluster(
 
     # The CPUs, of which verifiers get those that the engines leave.
     one_thread = 1 if not on_gpu and _is_narrow(model_dir) else None
+    trainer_threads = one_thread or trainer.cpus
+    generator_threads = config.generation.threads or one_thread
+    free_cpus = [node.free_cpus for node in cluster.nodes]
+    can_verify = [not survey.lacks for survey in surveyed]
     cpus = plan_cpus(
-        [node.free_cpus for node in cluster.nodes],
-        [not survey.lacks for survey in surveyed],
+        free_cpus,
+        can_verify,
         generator_index,
-        one_thread or trainer.cpus,
-        config.generation.threads or one_thread,
+        trainer_threads,
+        generator_threads,
         config.verifiers.count,
         on_gpu=on_gpu,
         extra_engines=[index for index, _ in extra_places],
@@ -189,7 +195,9 @@ async def plan_cluster(
 def _choose_nodes(cluster: Cluster, config: RaftConfig, trains: bool) -> tuple[Node, Node]:
     """Return the generator's node and the trainer's. Unless the config names them, both are the first with a GPU."""
     placement = config.placement
-    default_node = next((node for node in cluster.nodes if node.gpus and placement.mode != "cpu"), cluster.here)
+    default_node = cluster.here
+    if placement.mode != "cpu":
+        default_node = next((node for node in cluster.nodes if node.gpus), cluster.here)
     generator = cluster.node(placement.generator_node, "placement.generator_node", default_node)
     trainer = cluster.node(placement.trainer_node, "placement.trainer_node", generator) if trains else generator
     return generator, trainer

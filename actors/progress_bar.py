@@ -50,10 +50,11 @@ def show_progress_bar(cluster: Cluster, cycles: int | None) -> Iterator[Callable
     actor_class = ray.remote(concurrency_groups={STATUS_GROUP: 1})(ProgressActor)
     actor = actor_class.options(**pin_to_node(cluster.here), num_cpus=0).remote()
 
-    names = [f"cycle {1 + n * cycles // PERCENTS}" if cycles else "until the deadline" for n in range(PERCENTS)]
-    percent_tasks = [
-        actor.wait_for.options(name=name, enable_task_events=True).remote(n) for n, name in enumerate(names, 1)
-    ]
+    percent_tasks = []
+    for percent in range(PERCENTS):
+        name = f"cycle {1 + percent * cycles // PERCENTS}" if cycles else "until the deadline"
+        task = actor.wait_for.options(name=name, enable_task_events=True).remote(percent + 1)
+        percent_tasks.append(task)
 
     # The last task ends only when the block has finished.
     yield lambda share: actor.reach.remote(min(PERCENTS - 1, int(share * PERCENTS)))

@@ -85,9 +85,8 @@ async def train_in_actor(
     """
     base = job.settings.model_dir
     node_model_dir = await ensure_base_model(cluster, place.node, base)
-    job = replace(
-        job, settings=replace(job.settings, model_dir=node_model_dir, base_name=base, on_gpu=bool(place.gpus))
-    )
+    node_settings = replace(job.settings, model_dir=node_model_dir, base_name=base, on_gpu=bool(place.gpus))
+    job = replace(job, settings=node_settings)
 
     # One thread trains, and others send checkpoints.
     options = {**pin_to_node(place.node), "num_gpus": place.gpus, "max_concurrency": 4}

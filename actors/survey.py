@@ -103,7 +103,11 @@ async def survey_node(
 ) -> SurveyedNode:
     """Survey one node. With `self_test`, it must also give the known verdicts for a few sample programs."""
     reply = await ask_node(node, inspect_node, kind, arguments, languages, code, self_test)
-    surveyed = SurveyedNode(node, {}, reply) if isinstance(reply, str) else SurveyedNode(node, reply, reply["lacks"])
+    if isinstance(reply, str):
+        surveyed = SurveyedNode(node, description={}, lacks=reply)
+    else:
+        surveyed = SurveyedNode(node, description=reply, lacks=reply["lacks"])
+
     if surveyed.description:
         check_code("a task", surveyed.description)
     if surveyed.lacks:
@@ -126,10 +130,12 @@ def warn_of_other_tools(surveyed: SurveyedNode, usual: Mapping[str, Any] | None,
 def _concerns_run(difference: str, languages: Sequence[str]) -> bool:
     """Whether a line of `list_differences` matters to the run. One about an unused language or its tools does not."""
     part, _, tool = difference.partition(":")[0].partition(".")
-    affected_languages = (
-        {name for name, row in EVERY_LANGUAGE.items() if tool in row.tools} if part == "tools" else {part}
-    )
-    return not affected_languages & LANGUAGES.keys() or not affected_languages.isdisjoint(languages)
+    affected = {part}
+    if part == "tools":
+        affected = {name for name, row in EVERY_LANGUAGE.items() if tool in row.tools}
+
+    is_language_specific = bool(affected & LANGUAGES.keys())
+    return not is_language_specific or any(language in affected for language in languages)
 
 
 async def ask_node(node: Node, function: Callable[..., Any], *arguments: Any, timeout_s: float = NODE_TIMEOUT_S) -> Any:

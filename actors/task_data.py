@@ -46,15 +46,12 @@ async def send_project(node: Node, path: str) -> str:
         return ""
     failing = await run_on_node(node, "test project", _find_failing, path)
     failing_here = await asyncio.to_thread(_find_failing, path, failing)
-    failing_only_there = [
-        project.parts[part_index].tests[n]
-        for part_index, numbers in enumerate(failing)
-        for n in numbers
-        if n not in failing_here[part_index]
-    ]
-    return (
-        f"{failing_only_there[0]} of {project.name} fails there on the project's own code" if failing_only_there else ""
-    )
+    for part_index, test_indices in enumerate(failing):
+        for test_index in test_indices:
+            if test_index not in failing_here[part_index]:
+                test = project.parts[part_index].tests[test_index]
+                return f"{test} of {project.name} fails there on the project's own code"
+    return ""
 
 
 def _find_failing(path: str, test_indices: list[list[int]] | None = None) -> list[list[int]]:
@@ -102,8 +99,13 @@ async def send_database(node: Node, database: Database) -> None:
 async def send_images(cluster: Cluster, nodes: Iterable[Node], prompts: Iterable[Task]) -> None:
     """Send each node those images of the prompts that it does not have yet."""
     images = list({image.digest: image for prompt in prompts for image in prompt.images}.values())
-    for node in {node.id: node for node in nodes if images and node.id != cluster.here.id}.values():
-        missing = [images[i] for i in await run_on_node(node, "find images", image_files.find_missing, images)]
+    if not images:
+        return
+
+    remote_nodes = {node.id: node for node in nodes if node.id != cluster.here.id}
+    for node in remote_nodes.values():
+        missing_indices = await run_on_node(node, "find images", image_files.find_missing, images)
+        missing = [images[index] for index in missing_indices]
         if missing:
             log.info("sending %d images to %s", len(missing), node)
         for files in _read_in_chunks(missing):

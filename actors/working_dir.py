@@ -26,7 +26,8 @@ def check_size(folder: Path, excludes: Sequence[str] = ()) -> str:
     sizes = ray_internals.list_packed_files(folder, excludes)
     total = sum(sizes.values())
     size_text = f"{len(sizes)} files, {total / MIB:.1f} MiB"
-    if total > (limit := ray_internals.read_package_limit()):
+    limit = ray_internals.read_package_limit()
+    if total > limit:
         largest = sorted(sizes.items(), key=lambda item: -item[1])[:MAX_NAMED_FILES]
         raise BadInput(
             f"{size_text} would be sent with the job, but Ray sends at most {limit / MIB:.0f} MiB; the "

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import importlib.util
+import math
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -35,7 +36,7 @@ TEXT_ARCHITECTURES = dict.fromkeys(("gemma4", "gemma4_moe"), "Gemma4ForCausalLM"
 """vLLM's text-only class for each architecture whose multimodal class would need torchvision."""
 
 
-def build_engine_arguments(s: EngineSettings) -> tuple[dict[str, Any], bool]:
+def build_engine_arguments(settings: EngineSettings) -> tuple[dict[str, Any], bool]:
     """Return vLLM's engine arguments, and whether it computes on a CPU.
 
     Raises:
@@ -43,13 +44,13 @@ def build_engine_arguments(s: EngineSettings) -> tuple[dict[str, Any], bool]:
     """
     from vllm.platforms import current_platform
 
-    arguments = build_common_arguments(s)
+    arguments = build_common_arguments(settings)
     if not current_platform.is_cpu():
         require_kernel_compiler()
         return arguments, False
-    if s.sleep_mode == "sleep":
+    if settings.sleep_mode == "sleep":
         raise BadInput("placement is sleep, which needs a GPU: set it to restart or cpu")
-    return arguments | build_cpu_arguments(s), True
+    return arguments | build_cpu_arguments(settings), True
 
 
 def build_common_arguments(settings: EngineSettings) -> dict[str, Any]:
@@ -79,8 +80,10 @@ def build_common_arguments(settings: EngineSettings) -> dict[str, Any]:
         arguments["hf_overrides"] = {"architectures": [text_class]}
     if settings.lora:
         # With two slots, running requests finish on the previous adapter while new ones use the new adapter.
-        arguments |= {"enable_lora": True, "max_loras": 2, "max_cpu_loras": 2}
         arguments |= {
+            "enable_lora": True,
+            "max_loras": 2,
+            "max_cpu_loras": 2,
             "max_lora_rank": round_up_rank(settings.max_lora_rank),
             "lora_target_modules": list(settings.lora_modules),
         }
@@ -116,14 +119,14 @@ def build_cpu_arguments(settings: EngineSettings) -> dict[str, Any]:
             f"{sizes}: use another model or a GPU"
         )
 
-    kv_bytes_per_token = shape.cached(BYTES_PER_WEIGHT[settings.dtype])
+    kv_bytes_per_token = shape.count_kv_bytes(BYTES_PER_WEIGHT[settings.dtype])
+    kv_cache_bytes = settings.kv_cache_memory_bytes or _compute_kv_cache_bytes(settings, kv_bytes_per_token)
     arguments = {
         # Chunked prefill would rewind the request's random generator, which is not possible on a CPU.
         "enable_chunked_prefill": False,
         "block_size": CPU_BLOCK_TOKENS,
         "max_num_batched_tokens": settings.max_num_batched_tokens or max(settings.max_model_len, 4096),
-        "kv_cache_memory_bytes": settings.kv_cache_memory_bytes
-        or _compute_kv_cache_bytes(settings, kv_bytes_per_token),
+        "kv_cache_memory_bytes": kv_cache_bytes,
         "distributed_executor_backend": "uni" if settings.workers == 1 else "mp",
     }
     if shape.state_layers:  # vLLM caches recurrent states only with chunked prefill
@@ -177,8 +180,9 @@ def find_attention_backend(name: str) -> Any:
 
 def _compute_kv_cache_bytes(settings: EngineSettings, bytes_per_token: int) -> int:
     """Size the KV cache for `max_num_seqs` full sequences, within a quarter of the free memory."""
-    # Each sequence's length is rounded up to a multiple of 128 tokens.
-    tokens = (settings.max_num_seqs + 1) * (-(-(settings.usual_model_len or settings.max_model_len) // 128) * 128)
+    length = settings.usual_model_len or settings.max_model_len
+    padded_length = math.ceil(length / 128) * 128
+    tokens = (settings.max_num_seqs + 1) * padded_length
     return min(tokens * bytes_per_token, read_memory_bytes(Path("/"), "MemAvailable") // 4)
 
 

@@ -25,7 +25,7 @@ A shorter pattern is caught as a multiple of itself, so at least 96 tokens must 
 a correct regex for IP addresses. Each additional pattern size costs vLLM one more check per token.
 """
 MAX_WITHHELD_TOKENS = 8
-"""A paused answer gives back fewer than this many tokens to avoid splitting a character or a stop string."""
+"""A partial rollout gives back fewer than this many tokens to avoid splitting a character or a stop string."""
 
 
 @dataclass(frozen=True)
@@ -62,7 +62,7 @@ class RequestCodec:
         self.tokenizer: Any = rendering.load_tokenizer(
             settings.model_dir, settings.trust_remote_code, settings.template
         )
-        self._render = lru_cache(maxsize=4096)(self._render_anew)
+        self._render = lru_cache(maxsize=4096)(self._render_uncached)
 
         self.stop_token_ids = rendering.find_stop_token_ids(self.tokenizer, settings.model_dir)
         self.stop_strings = rendering.find_stop_strings(self.tokenizer)
@@ -73,7 +73,7 @@ class RequestCodec:
         if settings.images:
             self._banned_tokens = dict.fromkeys(find_image_token_ids(settings.model_dir), -100.0)
 
-    def _render_anew(self, text: str, before: tuple[Turn, ...], form: Form, images: int) -> tuple[int, ...]:
+    def _render_uncached(self, text: str, before: tuple[Turn, ...], form: Form, images: int) -> tuple[int, ...]:
         return tuple(rendering.render_prompt(self.tokenizer, text, self._settings.system_prompt, before, form, images))
 
     def encode(self, request: SampleRequest) -> TokenRequest:
@@ -132,7 +132,7 @@ class RequestCodec:
             logit_bias=self._banned_tokens,
             # Only a stop string needs the text token by token; otherwise it is decoded once, at the end.
             detokenize=bool(stop),
-            skip_special_tokens=not self._keeps_marks(form),
+            skip_special_tokens=not self._keeps_thought_tokens(form),
             output_kind=RequestOutputKind.FINAL_ONLY,
         )
 
@@ -214,7 +214,7 @@ class RequestCodec:
         text = completion.text
         if encoded.begun_ids:
             text = self._detokenize(form, encoded.begun_ids) + text
-        if self._keeps_marks(form):
+        if self._keeps_thought_tokens(form):
             text = rendering.normalise_thought_marks(text)
         return text
 
@@ -230,8 +230,8 @@ class RequestCodec:
             end_ids += list_middle_ends(self.tokenizer)
         return end_ids
 
-    def _keeps_marks(self, form: Form) -> bool:
-        return rendering.has_own_marks(self.tokenizer) and not form.continues
+    def _keeps_thought_tokens(self, form: Form) -> bool:
+        return rendering.has_thought_tokens(self.tokenizer) and not form.continues
 
 
 def _add_logprobs(sample: Sample, completion: Any, given: int) -> Sample:
@@ -248,7 +248,7 @@ def _add_logprobs(sample: Sample, completion: Any, given: int) -> Sample:
 
 
 def find_pause(token_ids: Sequence[int], stop: Sequence[str], decode: Callable[[Sequence[int]], str]) -> int:
-    """Return how many tokens a paused answer keeps, so that neither a character nor a stop string is split.
+    """Return how many tokens a partial rollout keeps, so that neither a character nor a stop string is split.
 
     The engine looks for stop strings only within one request's output, so it would miss one that spans two requests.
     """

@@ -32,11 +32,15 @@ def serves_adapters(
     config = read_text_config(base_dir)
     if method in ("sparse", "full") or config.get("model_type") in MODELS_WITHOUT_ADAPTERS:
         return False
-    if not on_gpu and any((config.get(key) or 0) > 1 for key in EXPERT_COUNT_KEYS):
+    if not on_gpu and _is_mixture_of_experts(config):
         return False
     if adapter_dir:
         return not read_adapter_config(adapter_dir).get("use_dora")
     return method != "dora"
+
+
+def _is_mixture_of_experts(config: Mapping[str, Any]) -> bool:
+    return any((config.get(key) or 0) > 1 for key in EXPERT_COUNT_KEYS)
 
 
 def round_up_rank(rank: int) -> int:
@@ -105,13 +109,19 @@ class EngineSettings:
     """Whether to show vLLM's whole log instead of only its errors."""
 
 
-def can_stand_in(running: EngineSettings, needed: EngineSettings) -> bool:
+def can_reuse_engine(running: EngineSettings, needed: EngineSettings) -> bool:
     """Whether the running engine can be reused, because it would answer as one with the `needed` settings does."""
+    is_long_enough = running.max_model_len >= needed.max_model_len
+    has_all_modules = set(running.lora_modules) >= set(needed.lora_modules)
+    if not (is_long_enough and has_all_modules):
+        return False
+    if _read_template(running) != _read_template(needed):
+        return False
+
     capacity_fields = ("max_num_seqs", "max_num_batched_tokens", "gpu_memory_utilization", "kv_cache_memory_bytes")
     separately_compared = ("max_model_len", "usual_model_len", "lora_modules", "template")
     ignored = {name: getattr(needed, name) for name in (*capacity_fields, *separately_compared)}
-    has_room = running.max_model_len >= needed.max_model_len and {*running.lora_modules} >= {*needed.lora_modules}
-    return has_room and _read_template(running) == _read_template(needed) and replace(running, **ignored) == needed
+    return replace(running, **ignored) == needed
 
 
 def _read_template(settings: EngineSettings) -> dict[str, Any]:

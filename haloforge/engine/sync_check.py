@@ -265,7 +265,16 @@ def check_sync(
 
     part_a = _name_part_a(exact)
     decided_by = f"{part_a} and behaviour" if is_decisive else f"{part_a} alone, update below noise"
-    return SyncCheck(exact, tokens, rms_new, rms_old, rms_update, noise, rounding, decided_by)
+    return SyncCheck(
+        exact=exact,
+        tokens=tokens,
+        rms_new=rms_new,
+        rms_old=rms_old,
+        rms_update=rms_update,
+        noise=noise,
+        rounding=rounding,
+        decided_by=decided_by,
+    )
 
 
 def _name_part_a(exact: ExactReport | MergedModel) -> str:

@@ -59,7 +59,7 @@ class GpuPlan:
     """The number of full-length samples that the KV cache holds at once; 0 without a GPU."""
     requests: int = 0
     """The number of running requests that the KV cache holds, assuming that their answers are half finished."""
-    most_requests: int | None = None
+    max_requests: int | None = None
     """The most concurrent requests with which vLLM starts; None for no limit."""
     unified: bool = False
     """Whether the GPU shares the machine's RAM."""
@@ -223,14 +223,15 @@ def plan_engine_gpu(block: PlacementBlock, kv_cache_gib: float | None, gpu: Gpu,
 
 def _count_cache(plan: GpuPlan, cache_bytes: int, gpu: Gpu, need: MemoryNeeds) -> GpuPlan:
     """Return the plan with the number of samples and requests that a KV cache of `cache_bytes` holds."""
-    most_requests = max(1, cache_bytes // need.state_block_bytes) if need.state_block_bytes else None
+    max_requests = max(1, cache_bytes // need.state_block_bytes) if need.state_block_bytes else None
     samples = max(0, need.count_samples(cache_bytes))
     requests = cache_bytes // (need.request_bytes or need.cache)
-    return replace(plan, samples=samples, requests=requests, most_requests=most_requests, unified=gpu.unified)
+    return replace(plan, samples=samples, requests=requests, max_requests=max_requests, unified=gpu.unified)
 
 
 def count_usable_bytes(gpu: Gpu) -> int:
-    return max(0, gpu.free_bytes - max(int(SPARE_SHARE * gpu.free_bytes), MIN_SPARE_BYTES))
+    spare_bytes = max(int(SPARE_SHARE * gpu.free_bytes), MIN_SPARE_BYTES)
+    return max(0, gpu.free_bytes - spare_bytes)
 
 
 def _limit_engine_bytes(gpu: Gpu, need: MemoryNeeds) -> int:
@@ -278,12 +279,14 @@ def _plan_one_gpu(
         your_cache = f", of yours {kv_cache_gib:g}" if kv_cache_gib else ""
         budgets = {"engine_memory_gib": block.engine_memory_gib, "trainer_memory_gib": block.trainer_memory_gib}
         budget_text = " and ".join(f"placement.{key} is {size:g}" for key, size in budgets.items() if size)
+        your_budgets = f", and {budget_text}" if budget_text else ""
+        placement = sleep_mode if takes_turns else "shared"
         raise NotEnoughMemory(
-            f"placement {sleep_mode if takes_turns else 'shared'} does not fit {gpu.name}: the engine needs at least "
+            f"placement {placement} does not fit {gpu.name}: the engine needs at least "
             f"{min_engine / GIB:.1f} GiB (weights {need.weights / GIB:.1f}, KV cache for {need.longest_tokens} "
             f"tokens {need.cache / GIB:.1f}{your_cache}){with_trainer}, and the trainer {min_trainer / GIB:.1f}"
             f"{with_engine}, but only {usable_bytes / GIB:.1f} of {gpu.total_bytes / GIB:.1f} GiB can be had"
-            + (f", and {budget_text}" if budget_text else "")
+            f"{your_budgets}"
         )
 
     cache_bytes = configured_cache or engine_bytes - without_cache

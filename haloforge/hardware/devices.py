@@ -25,7 +25,7 @@ GIB = 2**30
 APU_TARGETS = {90002, 90009, 90012, 100103, 100303, 100305, 100306, 110003, 110500, 110501, 110502, 110503}
 """AMD's integrated GPUs, by the kernel's gfx target: major × 10000 + minor × 100 + stepping."""
 STRIX_HALO_TARGET = 110501
-SMALLEST_CARD_BYTES = 2 * GIB
+MAX_APU_VRAM_BYTES = 2 * GIB
 """A GPU with at most this much VRAM counts as an APU, even if it is not in APU_TARGETS."""
 RESERVE_BYTES = 8 * GIB
 """Memory left to compilers, the driver and the system on a machine whose GPU shares its memory."""
@@ -123,7 +123,11 @@ def query_nvidia_smi(*fields: str) -> list[list[str]]:
     nvidia-smi numbers the GPUs as CUDA does with CUDA_DEVICE_ORDER=PCI_BUS_ID.
     """
     table = _run_nvidia_smi(f"--query-gpu={','.join(('index', 'uuid', *fields))}", "--format=csv,noheader,nounits")
-    rows = [[part.strip() for part in line.split(",")] for line in table.splitlines() if line.strip()]
+    rows = []
+    for line in table.splitlines():
+        if line.strip():
+            rows.append([cell.strip() for cell in line.split(",")])
+
     visible = select_visible_gpus([(row[0], row[1]) for row in rows], os.environ.get("CUDA_VISIBLE_DEVICES"))
     return [rows[i][2:] for i in visible]
 
@@ -149,8 +153,10 @@ def select_visible_gpus(names: Sequence[tuple[str, str]], wanted: str | None) ->
         return list(range(len(names)))
     selected: list[int] = []
     for entry in map(str.strip, wanted.split(",")):
-        is_uuid = entry.startswith("GPU-")
-        matches = [i for i, (index, uuid) in enumerate(names) if entry == index or (is_uuid and uuid.startswith(entry))]
+        if entry.startswith("GPU-"):
+            matches = [i for i, (_, uuid) in enumerate(names) if uuid.startswith(entry)]
+        else:
+            matches = [i for i, (number, _) in enumerate(names) if number == entry]
         if not matches:
             break
         selected.append(matches[0])
@@ -165,14 +171,24 @@ def read_amd_targets(root: Path) -> list[int]:
 def _read_amd_nodes(root: Path) -> list[dict[str, int]]:
     """Return the kernel's description of each GPU that this process may use. An entry without SIMD units is a CPU."""
     nodes = sorted((root / "sys/class/kfd/kfd/topology/nodes").glob("*"), key=lambda p: p.name.zfill(4))
-    gpus = [properties for node in nodes if (properties := _read_properties(node / "properties")).get("simd_count")]
+    all_properties = [_read_properties(node / "properties") for node in nodes]
+    gpus = [properties for properties in all_properties if properties.get("simd_count")]
     names = [(str(i), f"GPU-{properties.get('unique_id', 0):x}") for i, properties in enumerate(gpus)]
     return [gpus[i] for i in select_visible_gpus(names, _read_amd_visibility() or None)]
 
 
 def _read_amd_visibility() -> str:
     """Return the list of visible AMD GPUs from the environment. HIP treats an empty variable as unset."""
-    return next(filter(None, (os.environ.get(f"{name}_VISIBLE_DEVICES") for name in ("HIP", "CUDA", "ROCR"))), "")
+    for variable in ("HIP_VISIBLE_DEVICES", "CUDA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"):
+        if visible := os.environ.get(variable):
+            return visible
+    return ""
+
+
+def _name_amd_target(gfx_target: int) -> str:
+    major, rest = divmod(gfx_target, 10000)
+    minor, stepping = divmod(rest, 100)
+    return AMD_TARGET_NAMES.get(gfx_target, f"gfx{major}{minor:x}{stepping:x}")
 
 
 def detect_amd_gpus(root: Path) -> list[Gpu]:
@@ -181,9 +197,7 @@ def detect_amd_gpus(root: Path) -> list[Gpu]:
     for properties in _read_amd_nodes(root):
         gfx_target = properties.get("gfx_target_version", 0)
         device = root / f"sys/class/drm/renderD{properties.get('drm_render_minor', 0)}/device"
-        name = AMD_TARGET_NAMES.get(
-            gfx_target, f"gfx{gfx_target // 10000}{gfx_target // 100 % 100:x}{gfx_target % 100:x}"
-        )
+        name = _name_amd_target(gfx_target)
 
         # VRAM is the GPU's own memory, and GTT the part of the machine's RAM that it may use.
         vram = _read_number(device / "mem_info_vram_total")
@@ -191,7 +205,7 @@ def detect_amd_gpus(root: Path) -> list[Gpu]:
         gtt = _read_number(device / "mem_info_gtt_total")
         gtt_used = _read_number(device / "mem_info_gtt_used")
 
-        is_apu = gfx_target in APU_TARGETS or properties.get("cpu_cores_count", 0) > 0 or vram <= SMALLEST_CARD_BYTES
+        is_apu = gfx_target in APU_TARGETS or properties.get("cpu_cores_count", 0) > 0 or vram <= MAX_APU_VRAM_BYTES
         unified = is_apu and gtt > vram  # the kernel's apu_prefer_gtt
         if unified:
             pages = _read_number(root / "sys/module/ttm/parameters/pages_limit")
@@ -206,7 +220,7 @@ def detect_amd_gpus(root: Path) -> list[Gpu]:
 
         busy_file = device / "gpu_busy_percent"
         busy = _read_number(busy_file) / 100 if busy_file.exists() else None
-        gpus.append(Gpu(name, "amd", total, free, unified, used, busy))
+        gpus.append(Gpu(name, "amd", total, free, unified=unified, used_bytes=used, busy=busy))
     return gpus
 
 
@@ -222,8 +236,11 @@ def move_amd_visibility() -> None:
         os.environ["HIP_VISIBLE_DEVICES"] = visible
         if rocr == visible:  # HIP counts within ROCR's list, so the same list must not apply twice
             del os.environ["ROCR_VISIBLE_DEVICES"]
-    if builds.read_torch_target() == "rocm" and os.environ.pop("CUDA_VISIBLE_DEVICES", "") != "":
-        os.environ["HIP_VISIBLE_DEVICES"] = visible
+
+    if builds.read_torch_target() == "rocm":
+        cuda = os.environ.pop("CUDA_VISIBLE_DEVICES", "")
+        if cuda:
+            os.environ["HIP_VISIBLE_DEVICES"] = visible
 
 
 def read_memory_bytes(root: Path, what: str) -> int:
@@ -259,9 +276,12 @@ def read_kernel_file(file: Path | str) -> str:
 
 
 def _read_properties(file: Path) -> dict[str, int]:
+    """Read a file whose lines each hold a name and a number. Other lines are skipped."""
     rows = map(str.split, read_kernel_file(file).splitlines())
-    return {row[0]: int(row[1]) for row in rows if len(row) == 2 and row[1].isdigit()}
+    pairs = [row for row in rows if len(row) == 2]
+    return {name: int(value) for name, value in pairs if value.isdigit()}
 
 
 def _read_number(file: Path) -> int:
-    return int(text) if (text := read_kernel_file(file)).isdigit() else 0
+    text = read_kernel_file(file)
+    return int(text) if text.isdigit() else 0

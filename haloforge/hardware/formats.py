@@ -55,11 +55,11 @@ class Device:
 def detect_device(use_gpu: bool, root: Path = Path("/")) -> Device:
     """Return the device that an engine or a trainer on this node computes with; `root` is for tests."""
     if not use_gpu:
-        return Device(False, cpu_has_bf16(root))
+        return Device(gpu=False, bf16=cpu_has_bf16(root))
     if STRIX_HALO_TARGET not in read_amd_targets(root) or builds.read_torch_target() == "cuda":
-        return Device(True, gpu_has_bf16(root))
+        return Device(gpu=True, bf16=gpu_has_bf16(root))
     unset = {name: value for name, value in STRIX_HALO_VARIABLES.items() if name not in os.environ}
-    return Device(True, gpu_has_bf16(root), is_strix_halo=True, variables=unset)
+    return Device(gpu=True, bf16=gpu_has_bf16(root), is_strix_halo=True, variables=unset)
 
 
 def cpu_has_bf16(root: Path = Path("/")) -> bool:
@@ -73,9 +73,8 @@ def gpu_has_bf16(root: Path = Path("/")) -> bool:
         "nvidia": [nvidia_has_bf16(capability) for (capability,) in query_nvidia_smi("compute_cap")],
         "amd": [amd_has_bf16(target) for target in read_amd_targets(root)],
     }
-    vendor = choose_vendor(
-        [vendor for vendor, native in support_by_vendor.items() if native], builds.read_torch_target()
-    )
+    present_vendors = [vendor for vendor, support in support_by_vendor.items() if support]
+    vendor = choose_vendor(present_vendors, builds.read_torch_target())
     return vendor is None or all(support_by_vendor[vendor])
 
 
@@ -121,12 +120,14 @@ def list_emulated_formats(choices: dict[str, Any], device: Device) -> list[str]:
     Args:
         choices: the settings' values by key, as the user gave them.
     """
+    if device.bf16:
+        return []
     emulated = {"bfloat16", True} if device.gpu else {"bfloat16", "float16", True}
     return [
         f"{key} is {str(value).lower()}, which {device.describe()} has to emulate: everything will take several times "
         f"as long as with {key}: auto"
         for key, value in choices.items()
-        if not device.bf16 and value in emulated
+        if value in emulated
     ]
 
 

@@ -158,19 +158,23 @@ def estimate_memory_needs(
     """
     shape = read_model_shape(model_dir)
     parameters = count_parameters(model_dir) or shape.weights
-    adapter_parameters = shape.adapter(lora_r) if method in ADAPTER_METHODS else 0
+    adapter_parameters = shape.count_lora_parameters(lora_r) if method in ADAPTER_METHODS else 0
 
     # A pass of the trainer.
     tokens = batch_size * max_model_len
     if not prompts.has_images:
-        tokens = max(max_model_len, min(tokens, CPU_PASS_BYTES // shape.activations(1, checkpointing)))
+        fitting_tokens = CPU_PASS_BYTES // shape.activations(1, checkpointing)
+        tokens = max(max_model_len, min(tokens, fitting_tokens))
     is_traced = trains_on_gpu and not prompts.has_images
     step = classify_gpu_step(method, trainer_bytes_per_weight, dropout > 0) if is_traced else "any"
     activations = shape.activations(tokens, checkpointing, step)
+    full_pass_activations = shape.activations(max(tokens, MAX_PASS_TOKENS), checkpointing=False, step=step)
+
     # Scoring runs after the step has freed its activations, so only its excess over them counts.
     scoring_bytes = 24 * TRAINER_LOGIT_ROWS * shape.vocabulary - activations
     # Samples with images never get the tiled loss.
     dense_logits = MAX_DENSE_LOGITS_ON_GPU if trains_on_gpu and not prompts.has_images else MAX_DENSE_LOGITS
+    loss_bytes = LOGIT_BYTES * min(tokens * shape.vocabulary, dense_logits)
 
     # The KV cache of a usual sample, of the longest, and of a running request, which has half of its answer.
     def lay_out_cache(length: int) -> tuple[int, int]:
@@ -197,15 +201,15 @@ def estimate_memory_needs(
 
     return MemoryNeeds(
         weights=(parameters + 2 * adapter_parameters) * engine_bytes_per_weight // workers,
-        kv_per_token=shape.cached(engine_bytes_per_weight) // cache_shards,
+        kv_per_token=shape.count_kv_bytes(engine_bytes_per_weight) // cache_shards,
         longest_tokens=max_model_len,
         requests=requests,
         step_bytes=engine_bytes_per_weight * step_tokens * token_width + engine_logits,
         base=TRAINED_WEIGHT_BYTES[method] * parameters if method in TRAINED_WEIGHT_BYTES else frozen_bytes,
         adapter=24 * adapter_parameters,
         activations=activations,
-        logits=max(LOGIT_BYTES * min(tokens * shape.vocabulary, dense_logits), scoring_bytes),
-        welcome=max(0, shape.activations(max(tokens, MAX_PASS_TOKENS), checkpointing=False, step=step) - activations),
+        logits=max(loss_bytes, scoring_bytes),
+        welcome=max(0, full_pass_activations - activations),
         sample_bytes=block_bytes * blocks // cache_shards,
         longest_sample_bytes=block_bytes * longest_blocks // cache_shards,
         request_bytes=block_bytes * request_blocks // cache_shards,

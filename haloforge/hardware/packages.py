@@ -50,7 +50,13 @@ def require_kernel_compiler() -> None:
     """Raise MissingTool unless Triton can compile the small C files that an engine on a GPU needs to start."""
     header = Path(sysconfig.get_path("include")) / "Python.h"
     compiler = os.environ.get("CC") or shutil.which("gcc") or shutil.which("clang")
-    if absent := [name for name, is_present in (("gcc", compiler), (str(header), header.is_file())) if not is_present]:
+
+    absent = []
+    if not compiler:
+        absent.append("gcc")
+    if not header.is_file():
+        absent.append(str(header))
+    if absent:
         raise MissingTool(
             f"the engine cannot compile its GPU kernels without {' and '.join(absent)}: apt-get install gcc "
             f"python3.{sys.version_info.minor}-dev, or dnf install gcc python3-devel"
@@ -67,11 +73,9 @@ def missing_packages(names: Sequence[str]) -> MissingTool:
     """Return the error for a command that lacks these modules, with the command that installs them."""
     profile = next((BUILD_BY_VENDOR[gpu.vendor] for gpu in detect_gpus()), "cpu")
     them = "it" if len(names) == 1 else "them"
-    alone = (
-        f"; {them} alone: `{SINGLE_INSTALL_COMMANDS[names[0]]}`"
-        if len(names) == 1 and names[0] in SINGLE_INSTALL_COMMANDS
-        else ""
-    )
+    alone = ""
+    if len(names) == 1 and names[0] in SINGLE_INSTALL_COMMANDS:
+        alone = f"; it alone: `{SINGLE_INSTALL_COMMANDS[names[0]]}`"
     return MissingTool(
         f"this command needs {', '.join(names)}, which this Python ({sys.executable}) lacks: "
         f"`haloforge setup {profile}` installs {them} with all that runs models{alone}"
@@ -84,8 +88,15 @@ def read_pins(*lists: str) -> dict[str, str]:
     folder = package / "requirements"
     if not folder.is_dir():
         folder = package.parent / "requirements"
-    lines = [line.strip() for name in lists for line in (folder / f"{name}.txt").read_text().splitlines()]
-    return dict(line.split("==") for line in lines if line and not line.startswith("#"))
+
+    pins = {}
+    for list_name in lists:
+        lines = (folder / f"{list_name}.txt").read_text().splitlines()
+        for line in map(str.strip, lines):
+            if line and not line.startswith("#"):
+                name, version = line.split("==")
+                pins[name] = version
+    return pins
 
 
 def parse_vllm_release(version: str) -> str:
@@ -119,9 +130,9 @@ def explain_import_error(error: ModuleNotFoundError) -> Exception:
     """Return an error with advice if `haloforge setup` installs the missing module, else `error` itself."""
     module = (error.name or "").partition(".")[0]
     installable = {"vllm", "PIL"} | set(read_pins("cpu"))
-    if not module or importlib.util.find_spec(module) or not {module, normalise_name(module)} & installable:
-        return error
-    return missing_packages([module])
+    is_missing = module and importlib.util.find_spec(module) is None
+    is_installable = module in installable or normalise_name(module) in installable
+    return missing_packages([module]) if is_missing and is_installable else error
 
 
 if __name__ == "__main__":  # cluster/join.sh installs this Ray

@@ -139,7 +139,9 @@ class Sizing:
 
         shape = read_model_shape(self.model_dir)
         workers = generation.tensor_parallel
-        if shape.heads % workers or max(shape.kv_heads, workers) % min(shape.kv_heads, workers):
+        heads_divide = shape.heads % workers == 0
+        kv_heads_divide = max(shape.kv_heads, workers) % min(shape.kv_heads, workers) == 0
+        if not (heads_divide and kv_heads_divide):
             raise BadInput(
                 f"generation.tensor_parallel is {workers}, but the model's {shape.heads} attention heads "
                 f"({shape.kv_heads} for keys and values) cannot be shared out among so many"
@@ -147,6 +149,9 @@ class Sizing:
 
         length = compute_sequence_limit(config, self.model_dir, self.prompt)
         on_gpu = bool(self.engine_gpus if self.trainer_gpus is None else self.trainer_gpus)
+        checkpointing = on_gpu if hardware.gradient_checkpointing == "auto" else hardware.gradient_checkpointing
+        requests = REQUESTS_ON_GPU if self.engine_gpus and not generation.batch_size else config.in_flight
+
         return estimate_memory_needs(
             self.model_dir,
             engine_bytes_per_weight=BYTES_PER_WEIGHT[generation.dtype],
@@ -154,8 +159,8 @@ class Sizing:
             max_model_len=length,
             batch_size=1 if on_gpu else config.training.batch_size,  # on a GPU, passes are sized to the free memory
             lora_r=config.lora.r,
-            checkpointing=on_gpu if hardware.gradient_checkpointing == "auto" else hardware.gradient_checkpointing,
-            requests=REQUESTS_ON_GPU if self.engine_gpus and not generation.batch_size else config.in_flight,
+            checkpointing=checkpointing,
+            requests=requests,
             step_tokens=compute_step_tokens(config, length, bool(self.engine_gpus)),
             method=config.method,
             bits=config.qlora.bits,
@@ -220,10 +225,10 @@ class Sizing:
             self.engine_gpus,
             self.trainer_gpus,
             self.need,
-            workers,
-            ranks,
-            self.ram,
-            has_small_updates,
+            workers=workers,
+            ranks=ranks,
+            ram=self.ram,
+            has_small_updates=has_small_updates,
         )
 
         if plan.mode == "cpu" and self.ram:
@@ -277,15 +282,20 @@ class Sizing:
         if self.trains and self.need.trainer > room and self.config.method in ADAPTER_METHODS:
             yield describe_smaller_trainers(lambda values: self._change(values).need.trainer, room)
 
-        if self.need.engine > (room := min(room, int(MAX_ENGINE_GPU_SHARE * gpu.total_bytes))):
-            for workers in (2, 4, MAX_GPUS):
-                with suppress(BadInput):  # the attention heads do not divide evenly
-                    if (need := self._change({"generation.tensor_parallel": workers}).need).engine <= room:
-                        yield (
-                            f"The engine needs {need.engine / GIB:.1f} GiB on each of {workers} GPUs of its own with "
-                            f"generation.tensor_parallel: {workers}"
-                        )
-                        return
+        engine_room = min(room, int(MAX_ENGINE_GPU_SHARE * gpu.total_bytes))
+        if self.need.engine <= engine_room:
+            return
+        for workers in (2, 4, MAX_GPUS):
+            try:
+                need = self._change({"generation.tensor_parallel": workers}).need
+            except BadInput:  # the attention heads do not divide evenly
+                continue
+            if need.engine <= engine_room:
+                yield (
+                    f"The engine needs {need.engine / GIB:.1f} GiB on each of {workers} GPUs of its own with "
+                    f"generation.tensor_parallel: {workers}"
+                )
+                return
 
     @property
     def least_gpu(self) -> int:
@@ -349,7 +359,8 @@ def describe_smaller_trainers(measure: Callable[[Mapping[str, Any]], int], room:
     """
     quantised = measure({"method": "qlora", "qlora.bits": 4, "training.shard": False})
     for ranks in range(2, MAX_GPUS + 1):
-        if (sharded := measure({"method": "lora", "training.shard": True, "training.ranks": ranks})) <= room:
+        sharded = measure({"method": "lora", "training.shard": True, "training.ranks": ranks})
+        if sharded <= room:
             break
     return (
         f"The trainer needs {quantised / GIB:.1f} GiB with method: qlora, or {sharded / GIB:.1f} GiB on each of "

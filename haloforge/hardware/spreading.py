@@ -32,9 +32,9 @@ def place_engines(
     """Place all engines, the first on machine `generator`. Raises BadInput if more are requested than fit."""
     requested = config.generation.engines
     if first.mode == "cpu":
-        spare = _find_processors(config, need, machines, generator, trainer)
+        spare = _find_cpu_places(config, need, machines, generator, trainer)
     else:
-        spare = _find_gpus(config, need, first, machines, generator, trainer)
+        spare = _find_gpu_places(config, need, first, machines, generator, trainer)
     if config.placement.generator_node:
         spare = [(machine, share) for machine, share in spare if machine == generator]
     if requested and requested > 1 + len(spare):
@@ -46,7 +46,7 @@ def place_engines(
     return [(generator, first), *spare][:requested]
 
 
-def _find_processors(
+def _find_cpu_places(
     config: RaftConfig, need: MemoryNeeds, machines: Sequence[MachineRoom], generator: int, trainer: int
 ) -> list[EnginePlace]:
     """Return places for additional engines on CPUs.
@@ -56,18 +56,19 @@ def _find_processors(
     """
     workers = config.generation.tensor_parallel
     capacities = [min(machine.cpus, machine.ram_bytes // need.engine) // workers for machine in machines]
-    places = [
-        (turn, index)
-        for index, count in enumerate(capacities)
-        for turn in range(count)
-        if (turn, index) != (0, generator)
-    ]
+
+    # A slot is the number of engines that come before this one on its machine.
+    slots = []
+    for index, capacity in enumerate(capacities):
+        first_free_slot = 1 if index == generator else 0
+        slots += [(slot, index) for slot in range(first_free_slot, capacity)]
+
     if config.generation.engines is None:
-        places = [(turn, index) for turn, index in places if turn == 0 and index != trainer]
-    return [(index, GpuPlan("cpu")) for _, index in sorted(places)]
+        slots = [(slot, index) for slot, index in slots if slot == 0 and index != trainer]
+    return [(index, GpuPlan("cpu")) for _, index in sorted(slots)]
 
 
-def _find_gpus(
+def _find_gpu_places(
     config: RaftConfig, need: MemoryNeeds, first: GpuPlan, machines: Sequence[MachineRoom], generator: int, trainer: int
 ) -> list[EnginePlace]:
     """Return places on spare GPUs. Ray chooses among a machine's GPUs, so an engine must fit the smallest."""

@@ -1,4 +1,4 @@
-"""Tells full models, adapters and other folders apart, and finds the start point of a run.
+"""Tells full models, adapters and other folders apart, and finds a run's base model and initial adapter.
 
 Reads only JSON and the headers of weight files, so a wrong path is found before anything heavy loads. For a model on
 the hub, only the small files are fetched here; its weights follow once a run begins (`StartPoint.fetch_weights`).
@@ -80,8 +80,8 @@ class StartPoint:
         return " ".join(map(fingerprint, self.folders))
 
     def renew_digest(self, stored: dict[str, Any], key: str = "start_digest") -> None:
-        """If `stored[key]` is this start point's digest as an earlier release computed it, update it in place."""
-        if stored.get(key) == " ".join(fingerprint(folder, hub.is_fetched_by_us) for folder in self.folders):
+        """If `stored[key]` is this model's digest as an earlier release computed it, update it in place."""
+        if stored.get(key) == " ".join(fingerprint(folder, hub.is_model_file) for folder in self.folders):
             stored[key] = self.digest
         elif stored.get(key) == " ".join(map(fingerprint_by_sizes, self.folders)):
             log.warning(
@@ -111,12 +111,14 @@ class StartPoint:
             require_fit(Path(self.adapter_dir), Path(self.base_dir))
 
     def with_permanent_folders(self) -> StartPoint:
-        """Return the start point with permanent copies of any temporary folders (see `ensure_permanent_folder`)."""
-        return StartPoint(*map(ensure_permanent_folder, filter(None, (self.base_dir, self.adapter_dir))))
+        """Return the same model with permanent copies of any temporary folders (see `ensure_permanent_folder`)."""
+        base_dir = ensure_permanent_folder(self.base_dir)
+        adapter_dir = ensure_permanent_folder(self.adapter_dir) if self.adapter_dir else None
+        return StartPoint(base_dir, adapter_dir)
 
 
 def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None = None) -> StartPoint:
-    """Return the start point that `sft_checkpoint` (a full model or an adapter) and `model` name together.
+    """Return the starting model that `sft_checkpoint` (a full model or an adapter) and `model` name together.
 
     An adapter names its base in its own config, and `model` must then agree with it. A base that was moved is
     recognised by its folder's name.
@@ -145,25 +147,27 @@ def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None 
     # Find the base that the adapter records: a local folder, or else a model on the hub.
     config = read_adapter_config(folder)
     recorded_base = str(config.get("base_model_name_or_path") or "")
-    base = next(
-        (path for path in (Path(recorded_base), folder / recorded_base) if recorded_base and is_model(path)), None
-    )
-    if base is None and not model and (hub.is_hub_id(recorded_base) or hub.find_hub_id(Path(recorded_base))):
-        base = find_model(recorded_base, config.get("revision"))
+    revision = config.get("revision")
+    candidates = [Path(recorded_base), folder / recorded_base] if recorded_base else []
+    base = next((path for path in candidates if is_model(path)), None)
+    is_from_hub = hub.is_hub_id(recorded_base) or hub.find_hub_id(Path(recorded_base))
+    if base is None and not model and is_from_hub:
+        base = find_model(recorded_base, revision)
 
     # If `model` is given too, it must be that base, possibly moved.
     if checkpoint and model:
-        is_same_commit = recorded_base == hub.find_hub_id(Path(model)) and config.get("revision") in (
-            None,
-            Path(model).name,
-        )
-        moved_here = base is None and (Path(recorded_base).name in ("", Path(model).name) or is_same_commit)
-        if not moved_here and (base is None or base.resolve() != Path(model).resolve()):
+        model_dir = Path(model)
+        if base is None:
+            is_same_commit = recorded_base == hub.find_hub_id(model_dir) and revision in (None, model_dir.name)
+            is_that_base = Path(recorded_base).name in ("", model_dir.name) or is_same_commit
+        else:
+            is_that_base = base.resolve() == model_dir.resolve()
+        if not is_that_base:
             raise BadInput(
                 f"adapter {checkpoint} belongs to base {recorded_base}, but model is {model}: set model to that base "
                 "or leave it out"
             )
-        base = _require_start(Path(model))
+        base = _require_start(model_dir)
 
     if base is None:
         raise BadInput(
@@ -188,9 +192,8 @@ def require_model(folder: Path) -> Path:
     elif not read_config(folder):
         problem = "its config.json is not a JSON object"
     elif faulty_files := find_faulty_weights(folder):
-        problem = (
-            f"of its weights, {', '.join(faulty_files[:3])}{', …' if len(faulty_files) > 3 else ''} missing or damaged"
-        )
+        ellipsis = ", …" if len(faulty_files) > 3 else ""
+        problem = f"of its weights, {', '.join(faulty_files[:3])}{ellipsis} missing or damaged"
     else:
         return folder
     raise BadInput(f"{folder} is not a model folder: {problem}; give the folder that save_pretrained wrote")
@@ -221,7 +224,7 @@ def is_model(folder: str | Path) -> bool:
 def is_complete_adapter(folder: str | Path) -> bool:
     """Whether the folder holds a PEFT adapter whose weight file is complete, not empty or half-written."""
     weights = Path(folder, "adapter_model.safetensors")
-    return bool(read_adapter_config(folder).get("peft_type")) and _is_whole_file(weights)
+    return bool(read_adapter_config(folder).get("peft_type")) and _is_complete_file(weights)
 
 
 def read_adapter_shape(folder: str | Path) -> tuple[int, tuple[str, ...]]:
@@ -236,7 +239,8 @@ def read_adapter_shape(folder: str | Path) -> tuple[int, tuple[str, ...]]:
     if not isinstance(rank, int):
         raise BadInput(f"{folder} is not a LoRA adapter: its adapter_config.json has no r")
     names = read_tensor_shapes(Path(folder, "adapter_model.safetensors"))
-    modules = {name.partition(".lora_")[0].rpartition(".")[2] for name in names if ".lora_" in name}
+    module_paths = [name.partition(".lora_")[0] for name in names if ".lora_" in name]
+    modules = {path.rpartition(".")[2] for path in module_paths}
     return rank, tuple(sorted(modules))
 
 
@@ -315,12 +319,16 @@ def list_weight_files(folder: Path) -> list[Path]:
 
 def read_weight_shapes(folder: str | Path) -> dict[str, list[int]]:
     """Return the shapes of a full model's tensors by name; empty if its weights are not safetensors."""
-    return {name: shape for file in list_weight_files(Path(folder)) for name, shape in read_tensor_shapes(file).items()}
+    shapes: dict[str, list[int]] = {}
+    for file in list_weight_files(Path(folder)):
+        shapes |= read_tensor_shapes(file)
+    return shapes
 
 
 def read_tensor_shapes(file: Path) -> dict[str, list[int]]:
     """Return the shapes by tensor name from a safetensors header; empty if it cannot be read."""
-    return {name: tensor["shape"] for name, tensor in _read_header(file)[0].items()}
+    tensors, _ = _read_header(file)
+    return {name: tensor["shape"] for name, tensor in tensors.items()}
 
 
 def ensure_permanent_folder(folder: str) -> str:
@@ -375,17 +383,18 @@ def find_faulty_weights(folder: Path) -> list[str]:
     """List a full model's missing or damaged weight files; `model.safetensors` if it has no weight files at all."""
     for name in ("model.safetensors", "pytorch_model.bin"):
         if (folder / name).is_file():
-            return [] if _is_whole_file(folder / name) else [name]
+            return [] if _is_complete_file(folder / name) else [name]
         index = folder / f"{name}.index.json"
         if index.is_file():
             shards = read_json_object(index).get("weight_map")
             if not isinstance(shards, dict) or not shards:
                 return [index.name]
-            return [shard for shard in sorted({*map(str, shards.values())}) if not _is_whole_file(folder / shard)]
+            shard_names = sorted({str(shard) for shard in shards.values()})
+            return [shard for shard in shard_names if not _is_complete_file(folder / shard)]
     return ["model.safetensors"]
 
 
-def _is_whole_file(file: Path) -> bool:
+def _is_complete_file(file: Path) -> bool:
     """Whether a weight file is complete. A safetensors file must end exactly where its last tensor does."""
     if file.suffix != ".safetensors":
         return file.is_file() and file.stat().st_size > 0
@@ -403,9 +412,13 @@ def _read_header(file: Path) -> tuple[dict[str, Any], int]:
         header_length = int.from_bytes(stream.read(8), "little")
         header = json.loads(stream.read(header_length)) if header_length <= file.stat().st_size - 8 else {}
         tensors = {name: tensor for name, tensor in header.items() if name != "__metadata__"}
-        if all(isinstance(t["data_offsets"][1], int) and isinstance(t["shape"], list) for t in tensors.values()):
+        if all(map(_is_valid_entry, tensors.values())):
             return tensors, 8 + header_length
     return {}, 0
+
+
+def _is_valid_entry(tensor: Any) -> bool:
+    return isinstance(tensor["data_offsets"][1], int) and isinstance(tensor["shape"], list)
 
 
 def read_json_object(file: Path) -> dict[str, Any]:

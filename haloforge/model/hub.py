@@ -80,7 +80,7 @@ def fetch_weights(folder: Path) -> None:
     _fetch(name, folder.name, weights=True)
 
 
-def is_fetched_by_us(file: Path) -> bool:
+def is_model_file(file: Path) -> bool:
     """Whether this is a file of the model, and not one that another program added to the hub's cache.
 
     vLLM, for example, downloads the README.
@@ -96,6 +96,9 @@ def _is_small_file(name: str) -> bool:
 def _fetch(name: str, revision: str | None, weights: bool) -> Path:
     from huggingface_hub import HfApi, constants, hf_hub_download, try_to_load_from_cache
 
+    def is_cached(path: str) -> bool:
+        return isinstance(try_to_load_from_cache(name, path, revision=revision), str)
+
     offline_advice = f"; where there is a network: hf download {name}, and copy its folder here"
     with translate_hub_errors(name, "model", offline_advice):
         # List the repository's files, and find those with the weights.
@@ -107,7 +110,8 @@ def _fetch(name: str, revision: str | None, weights: bool) -> Path:
             file = Path(hf_hub_download(name, index, revision=revision))
             shards = json.loads(file.read_text(encoding="utf-8"))["weight_map"]
         weight_files = _select_weight_files(list(sizes), shards.values())
-        if not {"config.json", "adapter_config.json"} & {*sizes} or not weight_files:
+        has_config = "config.json" in sizes or "adapter_config.json" in sizes
+        if not has_config or not weight_files:
             raise BadInput(
                 f"{name} on the hub is no model that transformers loads: it has no config.json with weights as "
                 "safetensors; formats for other programs (GGUF, MLX, ONNX) cannot be trained"
@@ -115,7 +119,7 @@ def _fetch(name: str, revision: str | None, weights: bool) -> Path:
 
         # Check that the weights fit on the disk.
         files_to_fetch = weight_files if weights else [*filter(_is_small_file, sizes)]
-        missing = [p for p in files_to_fetch if not isinstance(try_to_load_from_cache(name, p, revision=revision), str)]
+        missing = [path for path in files_to_fetch if not is_cached(path)]
         needed_bytes = sum(sizes[path] for path in missing)
         cache = Path(constants.HF_HUB_CACHE)
         if weights and missing:
@@ -174,9 +178,14 @@ def _select_weight_files(files: list[str], shards: Iterable[str] = ()) -> list[s
         shards: the files that the repository's index names.
     """
     names = [name for name in files if "/" not in name]
-    adapter = [name for name in names if name == "adapter_model.safetensors"]
-    safetensors = [name for name in names if name == "model.safetensors"] or sorted({*shards} & {*names})
-    return adapter or safetensors or [name for name in names if re.fullmatch(r"pytorch_model(-\d+-of-\d+)?\.bin", name)]
+    for single_file in ("adapter_model.safetensors", "model.safetensors"):
+        if single_file in names:
+            return [single_file]
+
+    present_shards = sorted(set(shards) & set(names))
+    if present_shards:
+        return present_shards
+    return [name for name in names if re.fullmatch(r"pytorch_model(-\d+-of-\d+)?\.bin", name)]
 
 
 @contextmanager

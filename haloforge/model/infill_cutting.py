@@ -12,6 +12,7 @@ from haloforge.judge.answers.parsing import count_statements
 
 _CONTINUATION = re.compile(r"\s*(?:(?:else|elif|except|finally|catch)\b|[{.?:]|&&|\|\|)")
 """Matches a line that continues the previous statement at the same indentation, such as `else:` or `.map(f)`."""
+_DECORATOR_PREFIXES = ("@", "#[")
 _MAX_TRIED_ENDS = 8
 
 
@@ -41,32 +42,35 @@ def cut_middle(text: str, gap: Gap) -> Middle:
     # By indentation: the middle may end before any later statement at the gap's level, except after a decorator.
     statements = measure_statements(block, gap.language)
     gap_indent = max(len(gap.margin), next(iter(statements.values()), 0))
-    ends = [
-        number
-        for previous, number in pairwise(statements)
-        if statements[number] <= gap_indent
-        and not lines[previous].lstrip().startswith(("@", "#["))
-        and (lines[number].rstrip() == first_line_after or not (gap.is_body or _CONTINUATION.match(lines[number])))
-    ]
+    ends = []
+    for previous, number in pairwise(statements):
+        if statements[number] > gap_indent or lines[previous].lstrip().startswith(_DECORATOR_PREFIXES):
+            continue
+        repeats_suffix = lines[number].rstrip() == first_line_after
+        is_second_statement = not gap.is_body and not _CONTINUATION.match(lines[number])
+        if repeats_suffix or is_second_statement:
+            ends.append(number)
     end = min(ends, default=len(lines))
 
     # By grammar, which is more reliable unless the code is broken: take the longest text that is one statement.
     if not gap.is_body:
-        candidate_ends = sorted(
-            {*ends, *(number for number, line in enumerate(lines) if line.rstrip() == first_line_after), len(lines)}
-        )
-        longest_first = reversed(candidate_ends[:_MAX_TRIED_ENDS])
-        end = next(
-            (number for number in longest_first if count_statements("\n".join(lines[:number]), gap.language) == 1), end
-        )
-    return Middle("\n".join(lines[:end]).rstrip(), end < len(lines) or block != text)
+        suffix_repeats = [number for number, line in enumerate(lines) if line.rstrip() == first_line_after]
+        candidate_ends = sorted({*ends, *suffix_repeats, len(lines)})
+        for candidate in reversed(candidate_ends[:_MAX_TRIED_ENDS]):
+            if count_statements("\n".join(lines[:candidate]), gap.language) == 1:
+                end = candidate
+                break
+
+    code = "\n".join(lines[:end]).rstrip()
+    return Middle(code, is_whole=end < len(lines) or block != text)
 
 
 def _find_block_end(text: str, gap: Gap) -> int:
     """Return the offset at which the text leaves the gap's block, by a fence, a brace or Python's indentation."""
     # Mask literals and comments, and cut at the first Markdown fence. The fence is replaced with NUL bytes first, so
     # that its backticks do not open a string.
-    mask = mask_literals(f"\n{text}".replace("\n```", "\n\0\0\0")[1:], gap.language).partition("\0\0\0")[0]
+    without_fences = f"\n{text}".replace("\n```", "\n\0\0\0")[1:]
+    mask = mask_literals(without_fences, gap.language).partition("\0\0\0")[0]
     text = text[: len(mask)]
 
     if gap.language == "python":

@@ -103,7 +103,11 @@ def find_known_model(name: str, version: str | None = None) -> KnownModel | None
     families = read_families()
     family = families.get(name.lower())
     if family is None and version is None and hub.is_hub_id(name):
-        return next((model for model in list_models() if (model.id or "").lower() == name.lower()), None)
+        for model in list_models():
+            if model.id and model.id.lower() == name.lower():
+                return model
+        return None
+
     if family is None:
         raise BadInput(f"no model family {name!r}; {_suggest_similar(name, families)}, or give a hub id, OWNER/NAME")
     version_key = (version or family.default).lower()
@@ -120,16 +124,18 @@ def _suggest_similar(word: str, choices: Mapping[str, Any]) -> str:
 @cache
 def _read_own_registry() -> Mapping[str, ModelFamily]:
     data = yaml.safe_load((Path(__file__).parent / "known.yaml").read_text(encoding="utf-8"))
-    return {name: _family(name, entry) for name, entry in data.items()}
+    return {name: _parse_family(name, entry) for name, entry in data.items()}
 
 
-def _family(name: str, entry: Mapping[str, Any]) -> ModelFamily:
+def _parse_family(name: str, entry: Mapping[str, Any]) -> ModelFamily:
     """Parse a family of known.yaml. Each model is [hub id, documented GB, the SIZE_KEYS…, optional overrides]."""
     models = {}
     for version, (id_, documented_gb, *rest) in entry["models"].items():
         sizes = rest[: len(SIZE_KEYS)]
         overrides = dict(rest[len(SIZE_KEYS)]) if len(rest) > len(SIZE_KEYS) else {}
-        refused, licence, targets = (overrides.pop(key, entry.get(key)) for key in ("refused", "licence", "lora"))
+        refused = overrides.pop("refused", entry.get("refused"))
+        licence = overrides.pop("licence", entry.get("licence"))
+        targets = overrides.pop("lora", entry.get("lora"))
         models[version] = KnownModel(
             family=name,
             version=version,
@@ -160,15 +166,15 @@ def _add_project(families: dict[str, ModelFamily], file: Path) -> dict[str, Mode
 
     for name, entry in entries.items():
         family = families.get(name.lower(), ModelFamily("", {}))
-        memory = _object(entry, "min_gpu_memory", file, name)
-        ids = _object(entry, "ids", file, name)
+        memory = _read_object_field(entry, "min_gpu_memory", file, name)
+        ids = _read_object_field(entry, "ids", file, name)
         versions = entry.get("versions")
         if not isinstance(versions, list | dict | None):
             raise BadInput(f"{file}: versions of {name} must be a list")
 
         models = dict(family.models)
         for version in dict.fromkeys([*map(str, versions or ()), *memory, *ids]):
-            model = models.get(version) or KnownModel(name.lower(), version, None, {})
+            model = models.get(version) or KnownModel(name.lower(), version, id=None, config={})
             models[version] = replace(
                 model, id=ids.get(version, model.id), documented_gb=memory.get(version, model.documented_gb)
             )
@@ -180,7 +186,7 @@ def _add_project(families: dict[str, ModelFamily], file: Path) -> dict[str, Mode
     return families
 
 
-def _object(entry: Mapping[str, Any], key: str, file: Path, name: str) -> Mapping[str, Any]:
+def _read_object_field(entry: Mapping[str, Any], key: str, file: Path, name: str) -> Mapping[str, Any]:
     value = entry.get(key) or {}
     if not isinstance(value, dict):
         raise BadInput(f"{file}: {key} of {name} must be an object with a value for each version")

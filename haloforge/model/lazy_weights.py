@@ -83,7 +83,8 @@ class LazyWeights:
     def read(self, name: str) -> Tensor | None:
         """Return a parameter's stored values; None if the checkpoint lacks it."""
         sources = self._sources.get(name, {})
-        if not (converter := self._find_converter(name)):
+        converter = self._find_converter(name)
+        if not converter:
             return next((self._stored[key] for key in sources), None)
         for key, pattern in sources.items():
             converter.add_tensor(name, key, pattern, self._stored[key])
@@ -91,7 +92,8 @@ class LazyWeights:
 
     def convert_to_stored(self, name: str, tensor: Tensor) -> dict[str, Tensor]:
         """Convert a parameter's values into the checkpoint's tensors, by their stored names."""
-        if not (converter := self._find_converter(name)):
+        converter = self._find_converter(name)
+        if not converter:
             return dict.fromkeys(self.list_stored_names(name), tensor)
         reverse = converter.reverse_transform()
         first, pattern = reverse.rename_source_key(name)

@@ -25,7 +25,7 @@ from functools import lru_cache, partial
 from itertools import takewhile
 from pathlib import Path
 from textwrap import indent
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from haloforge.config.blocks import TEMPLATE_TEXT_KEY
 from haloforge.core.errors import BadInput
@@ -132,7 +132,8 @@ def load_tokenizer(
 def warn_of_unused_variables(tokenizer: PreTrainedTokenizerBase, names: Iterable[str]) -> None:
     """Warn about variables of model.chat_template_kwargs that the chat template does not use."""
     template = str(tokenizer.get_chat_template()) if tokenizer.chat_template else ""
-    if unused := [name for name in names if not re.search(rf"\b{re.escape(name)}\b", template)]:
+    unused = [name for name in names if not re.search(rf"\b{re.escape(name)}\b", template)]
+    if unused:
         log.warning(
             "model.chat_template_kwargs: %s has no effect, because the model's chat template %s",
             ", ".join(unused),
@@ -177,12 +178,16 @@ def render_prompt(
     """
     # A gap uses fill-in-the-middle tokens if possible. Otherwise the code before it becomes a prefill.
     if form is not None and form.gap:
-        if form.infills and (infill := find_infill_tokens(tokenizer)):
+        infill = find_infill_tokens(tokenizer) if form.infills else None
+        if infill:
             return _encode_opening(tokenizer, infill.join(form.gap.before, form.gap.after))
         form = Form(prefill=f"```{form.gap.language}\n{form.gap.before}")
 
-    if form is not None and form.fills_gap and (infill := find_infill_format(tokenizer)) and (gap := find_gap(text)):
-        return _encode_opening(tokenizer, infill.join(gap.before, gap.after))
+    if form is not None and form.fills_gap:
+        infill = find_infill_format(tokenizer)
+        gap = find_gap(text) if infill else None
+        if infill and gap:
+            return _encode_opening(tokenizer, infill.join(gap.before, gap.after))
     if form is not None and form.continues:
         return _encode_opening(tokenizer, text + form.prefill)
     if form is not None and form.prefill:
@@ -245,7 +250,7 @@ def find_opened_thought(tokenizer: PreTrainedTokenizerBase, prompt: Sequence[int
     return match[0] if match else ""
 
 
-def has_own_marks(tokenizer: PreTrainedTokenizerBase) -> bool:
+def has_thought_tokens(tokenizer: PreTrainedTokenizerBase) -> bool:
     """Whether the model marks its thoughts with special tokens, which a decoder must not leave out."""
     return any(mark in str(tokenizer.chat_template) for mark in ("<|channel|>", "<|channel>"))
 
@@ -256,7 +261,7 @@ def decode_answer(tokenizer: PreTrainedTokenizerBase, ids: Sequence[int], contin
     Args:
         continues: the tokens follow a prefill or code, so a leading space counts. SentencePiece would drop it.
     """
-    skips_special = not has_own_marks(tokenizer)
+    skips_special = not has_thought_tokens(tokenizer)
     decode = partial(tokenizer.decode, skip_special_tokens=skips_special, clean_up_tokenization_spaces=False)
     leading_ids = _encode(tokenizer, "\n") if continues else []
     text = str(decode([*leading_ids, *ids])).removeprefix(str(decode(leading_ids)))
@@ -302,7 +307,8 @@ def build_plain_template(tokenizer: PreTrainedTokenizerBase) -> str:
 def render_text(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:
     """Encode a text for SFT without a conversation. It gets the family's BOS and an end token, unless it has them."""
     ids = _encode(tokenizer, text.rstrip())
-    if not {*ids[-1:]} & {*find_stop_token_ids(tokenizer), *list_middle_ends(tokenizer)}:
+    end_ids = {*find_stop_token_ids(tokenizer), *list_middle_ends(tokenizer)}
+    if not ids or ids[-1] not in end_ids:
         ids = [*_encode(tokenizer, text), find_end_token_id(tokenizer)]
     bos_ids = _encode_opening(tokenizer, "x")[: -len(_encode(tokenizer, "x"))]
     return ids if ids[: len(bos_ids)] == bos_ids else bos_ids + ids
@@ -339,7 +345,9 @@ def render_example(
     if form is not None and form.prefill:
         prefilled_prompt = render_prompt(tokenizer, text, system_prompt, before, form)
         rest = answer.removeprefix(form.prefill)
-        if form.fills_gap and find_infill_format(tokenizer) and (gap := find_gap(text)):
+        uses_infill = form.fills_gap and find_infill_format(tokenizer)
+        gap = find_gap(text) if uses_infill else None
+        if gap:
             middle = rest.removesuffix("\n```")
             if not middle.startswith(gap.margin):
                 middle = indent(middle, gap.margin)
@@ -371,7 +379,7 @@ def _cut_prompt(prompt: str, conversation: str, answer: str) -> str:
         BadInput: the template drops the answer's thought, or the conversation does not continue the prompt.
     """
     thought_match = _THOUGHT.match(answer)
-    thought = (thought_match[1] or thought_match[2] or "").strip() if thought_match else ""
+    thought = _extract_thought(thought_match) if thought_match else ""
     open_tag = _OPEN_THOUGHT.search(prompt)
 
     reply = None
@@ -383,12 +391,11 @@ def _cut_prompt(prompt: str, conversation: str, answer: str) -> str:
             reply = reply.removeprefix("<think>").lstrip()
         else:  # the template drops past thoughts, but this one must be learnt
             reply = f"{thought}\n</think>\n\n{reply.lstrip()}"
-    elif (
-        not thought_match
-        and (before := conversation.rpartition(answer.strip() or "\0")[0])
-        and prompt.startswith(before)
-    ):
-        reply = conversation[len(before) :]  # the prompt ends in an empty thought that past answers lack, as in Gemma 4
+    elif not thought_match:
+        # The prompt may end in an empty thought that past answers lack, as in Gemma 4.
+        before_answer = conversation.rpartition(answer.strip() or "\0")[0]
+        if before_answer and prompt.startswith(before_answer):
+            reply = conversation[len(before_answer) :]
 
     if reply is None or thought not in reply:
         raise BadInput(
@@ -399,6 +406,11 @@ def _cut_prompt(prompt: str, conversation: str, answer: str) -> str:
     return reply
 
 
+def _extract_thought(match: re.Match[str]) -> str:
+    """Return the thought in a match of `_THOUGHT`, with or without its opening tag."""
+    return (match[1] or match[2] or "").strip()
+
+
 def find_end_token_id(tokenizer: PreTrainedTokenizerBase) -> int:
     """Return the token with which answers are trained to end: the chat template's end of a turn, or else EOS.
 
@@ -406,11 +418,18 @@ def find_end_token_id(tokenizer: PreTrainedTokenizerBase) -> int:
     frozen and can hardly teach them that token, so they end with EOS.
     """
     is_chat_model = tokenizer.chat_template and not find_infill_format(tokenizer)
-    return _find_ending(tokenizer)[1][-1] if is_chat_model else int(tokenizer.eos_token_id)
+    return _find_ending(tokenizer).token_ids[-1] if is_chat_model else int(tokenizer.eos_token_id)
 
 
-def _find_ending(tokenizer: PreTrainedTokenizerBase) -> tuple[str, list[int]]:
-    """Return the text that the chat template puts after an answer, and its token ids up to the end token."""
+class _Ending(NamedTuple):
+    """What a chat template puts after an answer."""
+
+    text: str
+    token_ids: list[int]
+    """The tokens up to and including the end token."""
+
+
+def _find_ending(tokenizer: PreTrainedTokenizerBase) -> _Ending:
     turns = [Turn("user", "x"), Turn("assistant", _PROBE)]
     closing_text = _apply_chat_template(tokenizer, turns).rpartition(_PROBE)[2]
     all_special_ids = {id for id, token in tokenizer.added_tokens_decoder.items() if token.special}
@@ -419,14 +438,17 @@ def _find_ending(tokenizer: PreTrainedTokenizerBase) -> tuple[str, list[int]]:
     # Keep the plain tokens, and then the special ones up to EOS, or only the first if EOS is not among them.
     ids = _encode(tokenizer, closing_text)
     text_ids = list(takewhile(lambda id: id not in all_special_ids, ids))
-    if special_ids := list(takewhile(all_special_ids.__contains__, ids[len(text_ids) :])):
+    special_ids = list(takewhile(lambda id: id in all_special_ids, ids[len(text_ids) :]))
+    if special_ids:
         eos = int(tokenizer.eos_token_id)
-        return closing_text, text_ids + special_ids[: special_ids.index(eos) + 1 if eos in special_ids else 1]
+        count = special_ids.index(eos) + 1 if eos in special_ids else 1
+        return _Ending(closing_text, text_ids + special_ids[:count])
 
     # GLM's answers end where the next turn begins.
-    next_turn_ids = _encode(tokenizer, _apply_chat_template(tokenizer, [*turns, turns[0]]).rpartition(_PROBE)[2])[:1]
+    next_turn_text = _apply_chat_template(tokenizer, [*turns, turns[0]]).rpartition(_PROBE)[2]
+    next_turn_ids = _encode(tokenizer, next_turn_text)[:1]
     is_end_token = next_turn_ids and next_turn_ids[0] in all_special_ids and next_turn_ids[0] != tokenizer.bos_token_id
-    return closing_text, next_turn_ids if is_end_token else [int(tokenizer.eos_token_id)]
+    return _Ending(closing_text, next_turn_ids if is_end_token else [int(tokenizer.eos_token_id)])
 
 
 def find_stop_token_ids(tokenizer: PreTrainedTokenizerBase, model_dir: str | Path | None = None) -> list[int]:
@@ -434,7 +456,7 @@ def find_stop_token_ids(tokenizer: PreTrainedTokenizerBase, model_dir: str | Pat
 
     They are EOS, the template's end-of-turn token, those in generation_config.json, and the end-of-middle tokens.
     """
-    end_of_turn = _find_ending(tokenizer)[1][-1:] if tokenizer.chat_template else []
+    end_of_turn = _find_ending(tokenizer).token_ids[-1:] if tokenizer.chat_template else []
     middle_ends = list_middle_ends(tokenizer)[1:] if find_infill_format(tokenizer) else ()  # of a base model
     ids = {int(tokenizer.eos_token_id), *end_of_turn, *middle_ends}
 
@@ -499,10 +521,9 @@ def _apply_chat_template(tokenizer: PreTrainedTokenizerBase, turns: Sequence[Tur
 @lru_cache(8)
 def _examine_template(template: str) -> tuple[bool, bool]:
     """Return whether the template wants thoughts in separate fields, and whether it wants messages in parts."""
-    return (
-        bool(_TAKES_THOUGHTS.search(template) and not _FINDS_THOUGHTS.search(template)),
-        bool(_TAKES_PARTS.search(template) and not _TAKES_TEXT.search(template)),
-    )
+    wants_thoughts = bool(_TAKES_THOUGHTS.search(template) and not _FINDS_THOUGHTS.search(template))
+    wants_parts = bool(_TAKES_PARTS.search(template) and not _TAKES_TEXT.search(template))
+    return wants_thoughts, wants_parts
 
 
 def _add_thought_keys(message: dict[str, Any]) -> dict[str, Any]:
@@ -510,6 +531,6 @@ def _add_thought_keys(message: dict[str, Any]) -> dict[str, Any]:
     match = _THOUGHT.match(message["content"])
     if not match:
         return message
-    thought = (match[1] or match[2] or "").strip()
+    thought = _extract_thought(match)
     reply = message["content"][match.end() :]
     return {**message, "content": reply, "reasoning_content": thought, "thinking": thought}

@@ -79,7 +79,7 @@ class ModelShape:
         """Weights of the embedding and the output head."""
         return self.vocabulary * self.hidden * (1 if self.tied_embeddings else 2) + self.layer_embeddings
 
-    def cached(self, bytes_each: int) -> int:
+    def count_kv_bytes(self, bytes_each: int) -> int:
         """Return the bytes of one token's keys and values, in all layers that have any."""
         return 2 * (self.layers - self.state_layers) * self.kv_heads * self.head_dim * bytes_each
 
@@ -99,11 +99,11 @@ class ModelShape:
             (self.state_layers, STATES_PER_SAMPLE),
         ]
         group_size = min(layers for layers, _ in layers_and_blocks if layers)
-        return group_size * block_tokens * token_bytes, sum(
-            ceil(layers / group_size) * blocks for layers, blocks in layers_and_blocks
-        )
+        block_bytes = group_size * block_tokens * token_bytes
+        sample_blocks = sum(ceil(layers / group_size) * blocks for layers, blocks in layers_and_blocks)
+        return block_bytes, sample_blocks
 
-    def adapter(self, rank: int) -> int:
+    def count_lora_parameters(self, rank: int) -> int:
         """Return the number of parameters of a LoRA on all projections."""
         sides = 4 * self.hidden + 2 * (self.heads + self.kv_heads) * self.head_dim
         sides += self.mlp_matrices * (self.hidden + self.mlp_width)
@@ -111,10 +111,12 @@ class ModelShape:
 
     def activations(self, tokens: int, checkpointing: bool, step: StepKind = "any") -> int:
         """Return the bytes that a training step holds in its backward pass, without logits."""
-        layer_bytes, backward_bytes = (
-            size[0] * self.hidden + size[1] * self.mlp_width * self.active_experts
-            for size in (LAYER_ACTIVATION_BYTES, LAYER_BACKWARD_BYTES)
-        )
+
+        def count_token_bytes(per_hidden_unit: int, per_mlp_unit: int) -> int:
+            return per_hidden_unit * self.hidden + per_mlp_unit * self.mlp_width * self.active_experts
+
+        layer_bytes = count_token_bytes(*LAYER_ACTIVATION_BYTES)
+        backward_bytes = count_token_bytes(*LAYER_BACKWARD_BYTES)
         if step != "any" and self.model_type in _TRACED_TYPES:
             attention = (self.heads + self.kv_heads) * self.head_dim * _TRACED_TYPES[self.model_type]
             dropout = 18 * self.hidden + 2 * self.mlp_width if step == "LoRA with dropout" else 0
@@ -141,7 +143,14 @@ def parse_model_shape(config: Mapping[str, Any]) -> ModelShape:
         kv_heads = 1 if config.get("multi_query") else heads
 
     experts = next((config[key] for key in EXPERT_COUNT_KEYS if config.get(key)), 1)
-    intermediate_size = config.get("intermediate_size") or 4 * hidden
+    active_experts = 1
+    mlp_width = config.get("intermediate_size") or 4 * hidden
+    if experts > 1:
+        active_experts = config.get("num_experts_per_tok") or config.get("top_k_experts") or 1
+        mlp_width = config.get("moe_intermediate_size") or mlp_width
+
+    vocabulary = config.get("vocab_size") or 0
+    layer_embedding_width = config.get("hidden_size_per_layer_input") or 0
 
     layer_types = _count_layer_types(config, layers)
     state_bytes = _measure_state(config)
@@ -154,17 +163,17 @@ def parse_model_shape(config: Mapping[str, Any]) -> ModelShape:
         heads,
         kv_heads=kv_heads,
         head_dim=config.get("head_dim") or hidden // heads,
-        mlp_width=intermediate_size if experts == 1 else config.get("moe_intermediate_size") or intermediate_size,
+        mlp_width=mlp_width,
         mlp_matrices=2 if config.get("model_type") in _WITHOUT_GATE else 3,
-        vocabulary=config.get("vocab_size") or 0,
+        vocabulary=vocabulary,
         experts=experts,
-        active_experts=(config.get("num_experts_per_tok") or config.get("top_k_experts") or 1) if experts > 1 else 1,
+        active_experts=active_experts,
         tied_embeddings=bool(config.get("tie_word_embeddings")),
         window_layers=layer_types["sliding_attention"] if window else 0,
         window=window,
         state_layers=state_layers,
         state_bytes=state_bytes if state_layers else 0,  # a Granite without Mamba layers still names their sizes
-        layer_embeddings=layers * (config.get("vocab_size") or 0) * (config.get("hidden_size_per_layer_input") or 0),
+        layer_embeddings=layers * vocabulary * layer_embedding_width,
         model_type=str(config.get("model_type")),
         other_weights=_count_gemma4_weights(config, layers, layer_types["sliding_attention"]),
     )

@@ -63,17 +63,17 @@ class ImageEncoder:
     encoded once, as in vLLM. Its features are reused for all samples, epochs and sync checks while they fit the cache.
     """
 
-    def __init__(self, model: Any, model_dir: str, most_pixels: int, trust_remote_code: bool = False) -> None:
+    def __init__(self, model: Any, model_dir: str, max_pixels: int, trust_remote_code: bool = False) -> None:
         from transformers import AutoImageProcessor
 
         self._processor: Any = AutoImageProcessor.from_pretrained(model_dir, trust_remote_code=trust_remote_code)
         self._forward_parameters = set(inspect.signature(type(model).forward).parameters)
         self._takes_image_rows = model.config.model_type in MODELS_WITH_IMAGE_ROWS
-        self._places = find_image_token_ids(model_dir)
-        self._max_pixels = most_pixels
-        self._remembers = "mm_encoder_outputs" in self._forward_parameters
+        self._image_token_ids = find_image_token_ids(model_dir)
+        self._max_pixels = max_pixels
+        self._caches_features = "mm_encoder_outputs" in self._forward_parameters
         """Whether the model accepts precomputed image features in place of pixels."""
-        self._known: OrderedDict[str, _ImageFeatures] = OrderedDict()
+        self._feature_cache: OrderedDict[str, _ImageFeatures] = OrderedDict()
         """Cached features by image digest, with the most recently used last."""
 
     def tensors(self, model: Any, seen: Sequence[Seen | None], input_ids: Any) -> dict[str, Any]:
@@ -92,7 +92,7 @@ class ImageEncoder:
         if inputs is None:
             inputs = {name: value.to(input_ids.device) for name, value in self._pixels(rows).items()}
         if "mm_token_type_ids" in self._forward_parameters:  # 1 where a token is a piece of an image
-            image_token_ids = torch.tensor(self._places, device=input_ids.device)
+            image_token_ids = torch.tensor(self._image_token_ids, device=input_ids.device)
             inputs["mm_token_type_ids"] = torch.isin(input_ids, image_token_ids).int()
         return inputs
 
@@ -107,30 +107,30 @@ class ImageEncoder:
         import torch
         from transformers.modeling_outputs import BaseModelOutputWithPooling
 
-        if not self._remembers or not _is_frozen(model):
+        if not self._caches_features or not _is_frozen(model):
             return None
 
         all_features = []
         for image_file in image_files:
-            features = self._known.pop(image_file.digest, None) or self._encode_image(model, image_file)
+            features = self._feature_cache.pop(image_file.digest, None) or self._encode_image(model, image_file)
             if features is None:
-                self._remembers = False
+                self._caches_features = False
                 return None
             all_features.append(features)
-            self._known[image_file.digest] = features
+            self._feature_cache[image_file.digest] = features
 
         # Evict the least recently used features.
-        while sum(features.size for features in self._known.values()) > FEATURE_CACHE_BYTES:
-            self._known.popitem(last=False)
+        while sum(features.size for features in self._feature_cache.values()) > FEATURE_CACHE_BYTES:
+            self._feature_cache.popitem(last=False)
 
         pieces = [piece.to(model.device) for features in all_features for piece in features.pieces]
-        output = BaseModelOutputWithPooling(
-            pooler_output=torch.cat(pieces) if all_features[0].joined else tuple(pieces)
-        )
-        extra_inputs = {
-            name: torch.cat([features.extra_inputs[name] for features in all_features]).to(model.device)
-            for name in all_features[0].extra_inputs
-        }
+        first = all_features[0]
+        output = BaseModelOutputWithPooling(pooler_output=torch.cat(pieces) if first.joined else tuple(pieces))
+
+        extra_inputs = {}
+        for name in first.extra_inputs:
+            per_image = [features.extra_inputs[name] for features in all_features]
+            extra_inputs[name] = torch.cat(per_image).to(model.device)
         return {"mm_encoder_outputs": {"image": output}, **extra_inputs}
 
     def _encode_image(self, model: Any, image_file: ImageFile) -> _ImageFeatures | None:
@@ -142,10 +142,8 @@ class ImageEncoder:
         model.eval()
         try:
             with torch.no_grad():
-                output = model.get_image_features(
-                    **{name: value.to(model.device) for name, value in inputs.items() if name in accepted},
-                    return_dict=True,
-                )
+                encoder_inputs = {name: value.to(model.device) for name, value in inputs.items() if name in accepted}
+                output = model.get_image_features(**encoder_inputs, return_dict=True)
         finally:
             model.train(was_training)
 
@@ -182,7 +180,7 @@ def _is_frozen(model: Any) -> bool:
 class ImageTokenCounter:
     """Counts the tokens that images take in a prompt, from their sizes alone."""
 
-    def __init__(self, model_dir: str, most_pixels: int, trust_remote_code: bool = False) -> None:
+    def __init__(self, model_dir: str, max_pixels: int, trust_remote_code: bool = False) -> None:
         from transformers import AutoProcessor
         from transformers.utils import logging
 
@@ -191,12 +189,12 @@ class ImageTokenCounter:
             self._processor: Any = AutoProcessor.from_pretrained(model_dir, trust_remote_code=trust_remote_code)
         except (OSError, ValueError, ImportError) as e:
             raise BadInput(f"the processor for images in {model_dir} does not load: {e}") from e
-        self._max_pixels = most_pixels
-        self._count = cache(self._count_anew)
+        self._max_pixels = max_pixels
+        self._count = cache(self._count_uncached)
 
     def count_extra_tokens(self, images: Sequence[ImageFile]) -> int:
         """Return how many tokens these images add to a prompt that already has one placeholder for each."""
         return sum(self._count(*read_image_size(image_file, self._max_pixels)) - 1 for image_file in images)
 
-    def _count_anew(self, width: int, height: int) -> int:
+    def _count_uncached(self, width: int, height: int) -> int:
         return int(self._processor._get_num_multimodal_tokens(image_sizes=[(height, width)])["num_image_tokens"][0])

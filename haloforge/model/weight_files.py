@@ -91,12 +91,13 @@ def _map_files(folder: Path) -> dict[str, dict[str, Tensor]]:
         return {file.name: load_file(file) for file in files}
 
     shards = read_json_object(folder / "pytorch_model.bin.index.json").get("weight_map") or {"": "pytorch_model.bin"}
-    return {
-        f"{Path(name).stem.removeprefix('pytorch_')}.safetensors": torch.load(
-            folder / name, map_location="cpu", weights_only=True, mmap=zipfile.is_zipfile(folder / name)
-        )
-        for name in sorted({*shards.values()})
-    }
+    tensors_by_file = {}
+    for name in sorted(set(shards.values())):
+        shard = folder / name
+        tensors = torch.load(shard, map_location="cpu", weights_only=True, mmap=zipfile.is_zipfile(shard))
+        stem = Path(name).stem.removeprefix("pytorch_")
+        tensors_by_file[f"{stem}.safetensors"] = tensors
+    return tensors_by_file
 
 
 def change_config(file: Path, changes: dict[str, Any]) -> None:

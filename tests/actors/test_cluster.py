@@ -15,9 +15,10 @@ from pathlib import Path
 import pytest
 
 from haloforge import config as schema
-from haloforge.actors import cluster, working_dir
+from haloforge.actors import cluster, connection_checks, working_dir
 from haloforge.actors.base_models import ModelStore
-from haloforge.actors.cluster import check_answers, check_port_free, connect
+from haloforge.actors.cluster import connect
+from haloforge.actors.connection_checks import check_port_free, check_reachable
 from haloforge.actors.folders import read_folder
 from haloforge.actors.ray_internals import list_packed_files
 from haloforge.actors.working_dir import check_size
@@ -67,16 +68,16 @@ def test_an_address_that_does_not_answer_is_refused_with_what_to_do_before_ray_w
 @pytest.mark.parametrize("address", ["http://10.0.0.1:8265", "10.0.0.1", "10.0.0.1:ray", "ray://10.0.0.1:10001"])
 def test_an_address_of_another_shape_is_told_which_is_wanted(address):
     with pytest.raises(BadInput, match=r"RAY_ADDRESS is .*but must be host:port"):
-        check_answers(address, "RAY_ADDRESS")
+        check_reachable(address, "RAY_ADDRESS")
 
 
 def test_a_port_that_is_not_rays_is_told_from_one_that_is(listening, monkeypatch):
     web, silent = listening
     with pytest.raises(BadInput, match=r"not Ray's own port.*not the dashboard's"):
-        check_answers(f"127.0.0.1:{web}", "cluster.address")
-    monkeypatch.setattr(cluster, "CONNECT_TIMEOUT_S", 0.3)
+        check_reachable(f"127.0.0.1:{web}", "cluster.address")
+    monkeypatch.setattr(connection_checks, "CONNECT_TIMEOUT_S", 0.3)
     with pytest.raises(BadInput, match="no Ray cluster answers"):
-        check_answers(f"127.0.0.1:{silent}", "cluster.address")
+        check_reachable(f"127.0.0.1:{silent}", "cluster.address")
 
 
 def test_a_dashboard_port_in_use_is_refused_by_its_number_before_ray_starts(listening, monkeypatch):

@@ -73,7 +73,7 @@ def test_a_frozen_part_that_sees_looks_at_each_picture_once(model, pictures, tmp
     trainer.start_adapter(None)
     assert trainer.score(lessons).logprobs == trainer.score(lessons).logprobs == scores.logprobs
     assert len(looked) == 2 * len(pictures)
-    trainer._image_encoder._remembers = False  # and pixels go through the whole model
+    trainer._image_encoder._caches_features = False  # and pixels go through the whole model
     assert rms_difference(trainer.score(lessons).logprobs, scores.logprobs) < 1e-5
     assert len(looked) > 2 * len(pictures)
 

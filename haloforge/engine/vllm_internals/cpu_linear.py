@@ -51,7 +51,9 @@ def _multiply_packed(packed: Any, x: torch.Tensor, _weight: torch.Tensor, bias: 
 
 def multiply_distinct_rows(kernel: Callable[..., torch.Tensor], x: torch.Tensor, *parameters: Any) -> torch.Tensor:
     """Return `kernel(x, *parameters)`, computing equal rows of x (T, in) once. The kernel must work row by row."""
-    if x.ndim != 2 or len(x) < 2 or not x.is_contiguous() or x[0].nbytes % 8:
+    has_several_rows = x.ndim == 2 and len(x) > 1
+    can_view_as_int64 = has_several_rows and x.is_contiguous() and x[0].nbytes % 8 == 0
+    if not can_view_as_int64:
         return kernel(x, *parameters)
 
     # Group the rows by a checksum of their bits.
@@ -61,7 +63,8 @@ def multiply_distinct_rows(kernel: Callable[..., torch.Tensor], x: torch.Tensor,
         return kernel(x, *parameters)
 
     # Take one row from each group, and fall back if different rows share a checksum.
-    distinct = bits.index_select(0, torch.empty_like(checksums).scatter_(0, groups, torch.arange(len(x))))
+    row_by_group = torch.empty_like(checksums).scatter_(0, groups, torch.arange(len(x)))
+    distinct = bits.index_select(0, row_by_group)
     if not torch.equal(distinct.index_select(0, groups), bits):
         return kernel(x, *parameters)
     return kernel(distinct.view(x.dtype), *parameters).index_select(0, groups)

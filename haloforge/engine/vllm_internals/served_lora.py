@@ -48,12 +48,17 @@ class ServedLora:
                     served[f"{part}.lora_A"] = a[slot, 0]  # (served rank, in)
                     served[f"{part}.lora_B"] = b[slot, 0]  # (out, served rank)
 
-        outcomes = {name: _compare_tensor(tensor, served.get(name)) for name, tensor in expected.items()}
+        names_by_outcome: dict[str, list[str]] = {"matched": [], "missing": [], "differing": []}
+        for name, tensor in expected.items():
+            outcome = _compare_tensor(tensor, served.get(name))
+            names_by_outcome[outcome].append(name)
+        extra = [name for name, tensor in served.items() if name not in expected and tensor.any()]
+
         return {
-            "matched": sum(outcome == "matched" for outcome in outcomes.values()),
-            "missing": sorted(name for name, outcome in outcomes.items() if outcome == "missing"),
-            "differing": sorted(name for name, outcome in outcomes.items() if outcome == "differing"),
-            "extra": sorted(name for name, tensor in served.items() if name not in expected and tensor.any()),
+            "matched": len(names_by_outcome["matched"]),
+            "missing": sorted(names_by_outcome["missing"]),
+            "differing": sorted(names_by_outcome["differing"]),
+            "extra": sorted(extra),
         }
 
     def haloforge_take_text_names(self) -> None:

@@ -81,7 +81,9 @@ def parse_address(url: str) -> Address:
         parts = urlsplit(url if "://" in url else f"//{url}")
         host = parts.hostname or ""
         port = parts.port
-        if not re.fullmatch(r"[\w.:-]+", host) or parts.scheme not in ("", "http", "https") or not url.isprintable():
+        is_valid_host = re.fullmatch(r"[\w.:-]+", host)
+        is_http = parts.scheme in ("", "http", "https")
+        if not (is_valid_host and is_http and url.isprintable()):
             raise ValueError
     except ValueError:
         raise BadInput("--url is no address of a server; expected one like http://127.0.0.1:8080") from None

@@ -84,7 +84,7 @@ class Client:
 
     async def __aenter__(self) -> Self:
         warn_if_remote(self.address, self.model)
-        self._connection = Connection(self.address, self._key, TIMEOUT_S, self.chat_route == MESSAGES)
+        self._connection = Connection(self.address, self._key, TIMEOUT_S, is_anthropic=self.chat_route == MESSAGES)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -92,7 +92,7 @@ class Client:
 
     async def load_model(self, chat: bool) -> None:
         """Send a trivial request, because many servers load a model on its first request. Raises RunStopped."""
-        await self._answers_anything(CHAT if chat else COMPLETIONS, {"messages" if chat else "prompt": ""})
+        await self._answers_trivial_request(CHAT if chat else COMPLETIONS, {"messages" if chat else "prompt": ""})
         if self.address.host in PROVIDER_KEYS:
             return
 
@@ -140,18 +140,23 @@ class Client:
 
         A server that accepts a `suffix` at `/completions` may not use it: llama.cpp and LM Studio ignore it.
         """
-        if provider_route := PROVIDER_INFILL.get(self.address.host):
-            return provider_route[0] if self.model.startswith(provider_route[1]) else None
+        if self.address.host in PROVIDER_INFILL:
+            route, model_prefix = PROVIDER_INFILL[self.address.host]
+            return route if self.model.startswith(model_prefix) else None
+
         trial = {"model": self.model, "input_prefix": "x = ", "input_suffix": "\n", "max_tokens": 1}
-        if isinstance((await self._probe(self.address.root + INFILL, trial)).get("content"), str):
+        trial_reply = await self._probe(self.address.root + INFILL, trial)
+        if isinstance(trial_reply.get("content"), str):
             return INFILL
+
         ollama_info = await self._probe(f"{self.address.root}/api/show", {"model": self.model})
         return COMPLETIONS if "insert" in (ollama_info.get("capabilities") or ()) else None
 
     async def _probe(self, url: str, body: Request | None = None) -> dict[str, Any]:
         """Return the reply of a route that the server may lack, or an empty dict if it does."""
         try:
-            return (await self._connection.send(url, body, dict, is_probe=True))[0]
+            reply, _ = await self._connection.send(url, body, dict, is_probe=True)
+            return reply
         except RequestFailed as e:
             if e.status in (UNREACHABLE, TIMED_OUT, 429, 502, 503, 504):
                 raise await self._explain(e) from None
@@ -160,7 +165,7 @@ class Client:
     async def _ask(self, route: str, request: Request) -> Reply:
         """Send a request. A failure caused by the task becomes a `Reply`; any other raises RunStopped."""
         try:
-            reply = await self._send_fitted(route, request)
+            reply = await self._send_adapting(route, request)
             if self._was_shortened(request, reply.tokens_in):
                 return replace(
                     reply, lacks=SHORTENED, details=f"it read {reply.tokens_in} tokens; give it more context"
@@ -176,7 +181,7 @@ class Client:
         # The task is to blame only if the server still answers a trivial request.
         is_refusal = failure.status in (400, 403, 422)
         may_be_the_task = is_refusal or failure.status in (BROKEN, TIMED_OUT) or failure.status >= 500
-        if may_be_the_task and await self._answers_anything(route, request):
+        if may_be_the_task and await self._answers_trivial_request(route, request):
             if is_refusal:
                 lacks = REFUSED
             elif failure.status == TIMED_OUT:
@@ -196,18 +201,18 @@ class Client:
             return True
         return bool(self._context_tokens and tokens_read + 1 >= self._context_tokens)
 
-    async def _answers_anything(self, route: str, request: Request) -> bool:
+    async def _answers_trivial_request(self, route: str, request: Request) -> bool:
         """Whether the same request with a trivial text gets a reply, which shows that a failure was due to the task."""
         texts: Request = dict.fromkeys(_TEXT_FIELDS, "x")
         texts["messages"] = [{"role": "user", "content": "Hi"}]
         trivial = {name: texts.get(name, value) for name, value in request.items()} | {"max_tokens": 16}
         try:
-            await self._send_fitted(route, trivial, is_probe=True)
+            await self._send_adapting(route, trivial, is_probe=True)
         except RequestFailed:
             return False
         return True
 
-    async def _send_fitted(self, route: str, request: Request, is_probe: bool = False) -> Reply:
+    async def _send_adapting(self, route: str, request: Request, is_probe: bool = False) -> Reply:
         """Send the request, and retry with changes while the server's errors suggest any. Remember what worked."""
         quirks = self.quirks
         overflowed_context = False
@@ -284,7 +289,8 @@ class Client:
             return replace(reply, seconds=seconds)
 
         # A 404 that mentions the model means that the route exists, but the model does not.
-        if model_errors := [e for e in not_found if "model" in str(e).lower()]:
+        model_errors = [error for error in not_found if "model" in str(error).lower()]
+        if model_errors:
             raise model_errors[0]
         raise RequestFailed(404, f"there is no {' and no '.join(base + route for base in bases)}")
 

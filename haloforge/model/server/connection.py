@@ -30,10 +30,10 @@ RATE_LIMIT_RETRIES = 8
 """Enough retries to outlast a per-minute rate limit, if the server does not say how long to wait."""
 FIRST_WAIT_S = 0.5
 """Doubled for each further retry."""
-LONGEST_WAIT_S = 600.0
+MAX_WAIT_S = 600.0
 """If a server asks for a longer wait, the command ends. It can be resumed."""
 CONNECT_TIMEOUT_S = 10.0
-MESSAGE_CHARACTERS = 400
+MAX_MESSAGE_CHARS = 400
 
 # These take the place of an HTTP status.
 UNREACHABLE = 0
@@ -81,9 +81,13 @@ class Connection:
         self._address = address
         self._key = key
         self._has_answered = False
-        bearer = {"Authorization": f"Bearer {key}"} if key else {}
+
+        if is_anthropic:
+            headers = {"x-api-key": key or "none", "anthropic-version": "2023-06-01"}
+        else:
+            headers = {"Authorization": f"Bearer {key}"} if key else {}
         self._http = httpx2.AsyncClient(
-            headers={"x-api-key": key or "none", "anthropic-version": "2023-06-01"} if is_anthropic else bearer,
+            headers=headers,
             auth=address.login,
             params=address.query,
             timeout=httpx2.Timeout(timeout_s, connect=CONNECT_TIMEOUT_S),
@@ -110,10 +114,12 @@ class Connection:
                 return parse(await self._send_once(url, body)), time.monotonic() - started_at
             except RequestFailed as e:
                 e.seconds = time.monotonic() - started_at
-                if e.models_fault or retries >= self._count_retries(e) or (is_probe and e.status in (BROKEN, 500)):
+                may_lack_route = is_probe and e.status in (BROKEN, 500)
+                if e.models_fault or may_lack_route or retries >= self._count_retries(e):
                     raise
+
                 wait_s = FIRST_WAIT_S * 2**retries * random.uniform(0.75, 1) if e.wait_s is None else e.wait_s
-                wait_s = min(wait_s, LONGEST_WAIT_S)
+                wait_s = min(wait_s, MAX_WAIT_S)
                 log.log(logging.INFO if wait_s > 2 else logging.DEBUG, "%s; next try in %.0f s", e, wait_s)
             await sleep(wait_s)
             retries += 1
@@ -121,14 +127,14 @@ class Connection:
     def _count_retries(self, failure: RequestFailed) -> int:
         """Return how many times to retry a request that fails in this way."""
         if failure.status == 429:
-            return 0 if (failure.wait_s or 0) > LONGEST_WAIT_S else RATE_LIMIT_RETRIES
+            return 0 if (failure.wait_s or 0) > MAX_WAIT_S else RATE_LIMIT_RETRIES
         if failure.status in (TIMED_OUT, 504, 524):  # timed out here or at a gateway; each try may be billed
             return 1
         if failure.status == UNREACHABLE:  # a server that has answered may be restarting
             return RETRIES if self._has_answered else 1
-        return (
-            RETRIES if failure.status in (BROKEN, 408, 409) or (failure.status >= 500 and failure.status != 501) else 0
-        )
+        is_server_error = failure.status >= 500 and failure.status != 501  # 501: not implemented
+        is_transient = is_server_error or failure.status in (BROKEN, 408, 409)
+        return RETRIES if is_transient else 0
 
     async def _send_once(self, url: str, body: Mapping[str, Any] | None) -> dict[str, Any]:
         try:
@@ -157,12 +163,14 @@ class Connection:
         status = response.status_code
         message = _find_message(reply) or response.text
         wait_s = _parse_wait(response.headers, response.text)
+        is_out_of_quota = _NO_QUOTA.search(response.text) or ("current quota" in message and wait_s is None)
+
         if response.is_success:
             is_page = "html" in response.headers.get("Content-Type", "")
             status = 404 if is_page or _NO_ROUTE.search(message) else _find_status(reply)
         elif status == 429 and "too large" in message:  # exceeds the per-minute token limit alone, so waiting is futile
             status = 413
-        elif status == 429 and (_NO_QUOTA.search(response.text) or ("current quota" in message and wait_s is None)):
+        elif status == 429 and is_out_of_quota:
             status = 402
             wait_s = None
         elif response.is_redirect:
@@ -177,7 +185,7 @@ class Connection:
         """Return a failure whose message is one short, printable line without secrets."""
         words = hide_secrets(message, known=[self._key or "", *self._address.credentials]).split()
         printable = "".join(filter(str.isprintable, " ".join(words)))
-        return RequestFailed(status, printable[:MESSAGE_CHARACTERS], wait_s)
+        return RequestFailed(status, printable[:MAX_MESSAGE_CHARS], wait_s)
 
 
 def _find_message(reply: Any) -> str:
@@ -188,9 +196,13 @@ def _find_message(reply: Any) -> str:
         return "" if reply is None else str(reply)
     if "msg" in reply:  # FastAPI's validation error; its other fields quote the request
         return f"{reply.get('loc')}: {reply['msg']}"
-    if isinstance(metadata := reply.get("metadata"), dict) and metadata.get("raw"):  # OpenRouter quotes its provider
+    metadata = reply.get("metadata")
+    if isinstance(metadata, dict) and metadata.get("raw"):  # OpenRouter quotes its provider
         return f"{reply.get('message')}: {metadata['raw']}"
-    return _find_message(next((reply[key] for key in ("error", "message", "detail") if reply.get(key)), None))
+    for key in ("error", "message", "detail"):
+        if reply.get(key):
+            return _find_message(reply[key])
+    return ""
 
 
 def _find_status(reply: Any) -> int:
@@ -203,8 +215,12 @@ def _find_status(reply: Any) -> int:
 def _parse_wait(headers: Mapping[str, str], body: str) -> float | None:
     """Return the seconds that the server asks to wait: by a number or a date in the header, or in the error's text."""
     header = headers.get("Retry-After", "").strip()
-    if not header and (delay := _RETRY_DELAY.search(body)):
-        return FIRST_WAIT_S + float(delay[1]) / (1000 if delay[2] == "ms" else 1)  # it may be rounded down
+    delay = None if header else _RETRY_DELAY.search(body)
+    if delay:
+        number, unit = delay.groups()
+        seconds = float(number) / 1000 if unit == "ms" else float(number)
+        return FIRST_WAIT_S + seconds  # the server may have rounded it down
+
     if re.fullmatch(r"\d+(?:\.\d+)?", header):
         return float(header)
     date = email.utils.parsedate_tz(header)

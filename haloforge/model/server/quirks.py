@@ -48,7 +48,8 @@ class Quirks:
             content = text + content if isinstance(content, str) else [{"type": "text", "text": text}, *content]
             fitted["messages"] = [{**first, "content": content}, *others]
 
-        return {**fitted, self.limit_name if messages else "max_tokens": min(tokens, self.most_tokens or tokens)}
+        limit_name = self.limit_name if messages else "max_tokens"
+        return {**fitted, limit_name: min(tokens, self.most_tokens or tokens)}
 
     def adapt(self, sent: Request, message: str) -> Quirks | None:
         """Return updated quirks for a retry of the refused request, or None if the error is not recognised."""
@@ -58,9 +59,12 @@ class Quirks:
         # Lower the token limit to half, or to a higher limit that the error names. The message begins with
         # "HTTP 400,", so only numbers after the first comma count.
         tokens = sent.get("max_tokens") or sent.get("max_completion_tokens") or 0
-        if NO_ROOM.search(message) or TOO_MANY_TOKENS.search(message):
-            named_limits = () if NO_ROOM.search(message) else map(int, re.findall(r"\d+", message.partition(",")[2]))
-            lower_limit = max(number for number in (tokens // 2, *named_limits) if number < max(1, tokens))
+        overflows_context = NO_ROOM.search(message)
+        if overflows_context or TOO_MANY_TOKENS.search(message):
+            candidates = [tokens // 2]
+            if not overflows_context:
+                candidates += map(int, re.findall(r"\d+", message.partition(",")[2]))
+            lower_limit = max(limit for limit in candidates if limit < max(1, tokens))
             return replace(self, most_tokens=lower_limit) if lower_limit >= FEWEST_TOKENS else None
 
         # Drop the optional parameters that the error names.

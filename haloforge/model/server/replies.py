@@ -20,7 +20,7 @@ TOO_SLOW = "the reply did not end in time"
 SHORTENED = "the server shortened the prompt to fit its context"
 MODELS_FAULTS = (CUT_OFF, EMPTY, UNPARSED, DECLINED, TOO_SLOW)
 """Failures caused by the model, for which asking again would be a second attempt. All others are the server's."""
-_LACKS_BY_REASON = {
+_FAILURE_BY_FINISH_REASON = {
     **dict.fromkeys(("length", "model_length", "limit"), CUT_OFF),  # OpenAI, Mistral, llama.cpp's /infill
     **dict.fromkeys(("max_tokens", "model_context_window_exceeded", "pause_turn"), CUT_OFF),  # Anthropic
     "content_filter": REFUSED,
@@ -58,9 +58,9 @@ class Reply:
         return ": ".join(filter(None, (self.lacks, self.details)))
 
 
-def find_lack(text: str, reason: str | None) -> str | None:
+def classify_failure(text: str, reason: str | None) -> str | None:
     """Return the value of `Reply.lacks` for a reply with this text and finish reason."""
-    return _LACKS_BY_REASON.get(str(reason)) or (None if text.strip() else EMPTY)
+    return _FAILURE_BY_FINISH_REASON.get(str(reason)) or (None if text.strip() else EMPTY)
 
 
 def parse_completion(body: Mapping[str, Any]) -> Reply:
@@ -71,14 +71,17 @@ def parse_completion(body: Mapping[str, Any]) -> Reply:
     text, thought = _split_content(message.get("content"))
     thought = next((message[name] for name in THOUGHT_FIELDS if message.get(name)), thought)
 
-    tokens_in, tokens_out, total = (int(usage.get(f"{name}_tokens") or 0) for name in ("prompt", "completion", "total"))
+    tokens_in = int(usage.get("prompt_tokens") or 0)
+    tokens_out = int(usage.get("completion_tokens") or 0)
+    total = int(usage.get("total_tokens") or 0)
     # Gemini counts reasoning tokens only in the total.
     unlisted_tokens = max(0, total - tokens_in - tokens_out) if tokens_in else 0
     reasoning_tokens = unlisted_tokens or (usage.get("completion_tokens_details") or {}).get("reasoning_tokens")
 
     reason = choice.get("finish_reason")
-    lacks = DECLINED if message.get("refusal") else find_lack(text, reason)
-    if choice.get("error") or (lacks == EMPTY and not (reason or tokens_out or thought)):
+    lacks = DECLINED if message.get("refusal") else classify_failure(text, reason)
+    has_generated = reason or tokens_out or thought
+    if choice.get("error") or (lacks == EMPTY and not has_generated):
         lacks = FAILED
 
     ends_in_thought = lacks == CUT_OFF and not text and "message" in choice
@@ -94,15 +97,16 @@ def parse_message(body: Mapping[str, Any]) -> Reply:
     text, thought = _split_content([*body["content"]])
     usage = body.get("usage") or {}
     tokens_in = sum(count or 0 for name, count in usage.items() if name.endswith("input_tokens"))
-    return Reply(
-        text, tokens_in, usage.get("output_tokens") or 0, find_lack(text, body["stop_reason"]), thought=thought
-    )
+    tokens_out = usage.get("output_tokens") or 0
+    lacks = classify_failure(text, body["stop_reason"])
+    return Reply(text, tokens_in, tokens_out, lacks, thought=thought)
 
 
 def parse_generated(body: Mapping[str, Any]) -> Reply:
     """Read the reply of Ollama's `/api/generate`."""
-    tokens_in, tokens_out = (int(body.get(name) or 0) for name in ("prompt_eval_count", "eval_count"))
-    lacks = find_lack(body["response"], body.get("done_reason"))
+    tokens_in = int(body.get("prompt_eval_count") or 0)
+    tokens_out = int(body.get("eval_count") or 0)
+    lacks = classify_failure(body["response"], body.get("done_reason"))
     return Reply(body["response"], tokens_in, tokens_out, lacks, model=str(body.get("model") or ""))
 
 
@@ -111,7 +115,7 @@ def parse_infill(body: Mapping[str, Any]) -> Reply:
     text = body["content"]
     tokens_in = int(body.get("tokens_evaluated") or 0)
     tokens_out = int(body.get("tokens_predicted") or 0)
-    return Reply(text, tokens_in, tokens_out, find_lack(text, body.get("stop_type")))
+    return Reply(text, tokens_in, tokens_out, classify_failure(text, body.get("stop_type")))
 
 
 def _split_content(content: Any) -> tuple[str, str]:

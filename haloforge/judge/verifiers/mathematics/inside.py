@@ -13,6 +13,7 @@ from typing import Any
 import sympy
 from math_verify import LatexExtractionConfig, grader, parse, verify
 
+from haloforge.judge.verifiers.mathematics.chains import has_false_step
 from haloforge.judge.verifiers.mathematics.notation import convert_to_latex, list_readings
 
 RELATIVE_TOLERANCE = 5e-5
@@ -44,18 +45,21 @@ def parse_formula(text: str, has_decimal_comma: bool = False) -> list[Any]:
     text = text if text.endswith("\\right.") else re.sub(r"(?<!\\)[.,;。]$", "", text)
     text = re.sub(r"(?<=\d) \([a-zA-Z]{3,}[a-zA-Z ]*\)$", "", text)  # ASDiv's units: 10 (trees)
     config = [LatexExtractionConfig(boxed_match_priority=0)]
-    return [
-        reading
-        for latex in list_readings(text, has_decimal_comma)
-        if not _NO_FORMULA.search(latex)
-        for reading in parse(f"$\\boxed{{{latex}}}$", config, "no_fallback", "first_match", None)
-    ]
+    readings = []
+    for latex in list_readings(text, has_decimal_comma):
+        if not _NO_FORMULA.search(latex):
+            boxed = f"$\\boxed{{{latex}}}$"
+            readings += parse(
+                boxed, config, fallback_mode="no_fallback", extraction_mode="first_match", parsing_timeout=None
+            )
+    return readings
 
 
 def parse_answer(text: str, is_marked: bool, question: str) -> list[Any]:
     """Return the readings of a formula, or of the one expression that a sentence gives as its result."""
     if not _is_prose(text):
-        return parse_formula(re.sub(r"(?<![\w)])\*\*(.+?)\*\*", r"\1", text), has_decimal_comma=True)
+        formula = re.sub(r"(?<![\w)])\*\*(.+?)\*\*", r"\1", text)
+        return [] if has_false_step(formula, parse_formula) else parse_formula(formula, has_decimal_comma=True)
     if text.strip(". ").lower() in _NUMBER_WORDS:
         return [sympy.Integer(_NUMBER_WORDS.index(text.strip(". ").lower()))]
 
@@ -75,6 +79,8 @@ def parse_answer(text: str, is_marked: bool, question: str) -> list[Any]:
 
 
 def _parse_sentence(sentence: str, is_marked: bool, question: str) -> list[Any]:
+    if has_false_step(sentence, parse_formula):
+        return []
     if not _is_prose(sentence):
         return parse_formula(sentence, has_decimal_comma=True)
 
@@ -98,8 +104,10 @@ def _parse_sentence(sentence: str, is_marked: bool, question: str) -> list[Any]:
         leading_value = re.split(r"(?<!\\)\b(?!and\b|to\b|percent\b)[a-zA-Z]{2,}", sentence)[0]
         is_list = "$" not in leading_value and _ENUMERATION.search(leading_value)
         return parse_formula(leading_value) if is_list else _extract(f"final answer is {sentence}")
-    enumeration = _ENUMERATION.search(without_givens := _hide_given_numbers(sentence, question))
-    return [] if enumeration and "$" not in without_givens else _extract(without_givens.replace("nswer", ""))
+    without_givens = _hide_given_numbers(sentence, question)
+    if _ENUMERATION.search(without_givens) and "$" not in without_givens:
+        return []
+    return _extract(without_givens.replace("nswer", ""))
 
 
 def _extract(sentence: str) -> list[Any]:
@@ -277,5 +285,6 @@ grader.sympy_numeric_eq = _equal_relatively
 grader.sympy_compare_relational = _equal_relations
 grader.sympy_solve_and_compare = _have_same_solutions
 # Warm up, so that every forked sandbox inherits the imports and compiled patterns of the first use.
-for _one, _other in (("1,000", "so it is 1/2."), (r"\frac{x+1}{\sqrt{2}}", r"(3, \pi]"), ("x^2", r"2x \cdot 0.5")):
-    is_right(_other, _one)
+is_right("so it is 1/2.", expected="1,000")
+is_right(r"(3, \pi]", expected=r"\frac{x+1}{\sqrt{2}}")
+is_right(r"2x \cdot 0.5", expected="x^2")

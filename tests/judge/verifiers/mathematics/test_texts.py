@@ -167,3 +167,29 @@ def test_a_list_is_several_answers_only_where_the_row_says_so(passes):
 
 def test_the_ground_truth_of_verl_may_have_several_lines():
     assert [compute_score("any", reply, GRID)["score"] for reply in (GRID, "3 4\n1 2")] == [1, 0]
+
+
+@pytest.mark.parametrize(
+    ("expected", "chain"),
+    [
+        ("U=1", "U=2=1"), ("1", "U=2=1"), ("1", "2=1"), ("U=1", "U=2=1=1"), ("U=1", "So we get $U = 2 = 1$."),
+        ("A=7,U=1", "A=7,U=2=1"), ("A=7,U=1", "A=6=7, U=1"), ("6", "x = 2+3 = 6"), ("0.2", "x = 0.3 = 0.2"),
+        ("0.35", "1/3 = 0.35"), ("1/3", r"\boxed{x = \frac{1}{2} = \frac{1}{3}}"), ("1001", "x = 1,000 = 1,001"),
+    ],
+)  # fmt: skip
+def test_a_false_chain_fails_although_it_ends_in_the_expected_value(passes, expected, chain):
+    assert not passes(f"<answer>{chain}</answer>", expected)
+
+
+@pytest.mark.parametrize(
+    ("expected", "chain"),
+    [
+        ("5", "x = 2+3 = 5"), ("x=5", "x = 2+3 = 5"), ("U=1", "U=1=1"), ("0.33", "1/3 = 0.33"), ("4", "10/3 = 4"),
+        ("1/3", "x = 0.33 = 1/3"), ("113.04", r"36\pi = 113.04"), ("2", "120 minutes = 2 hours"),
+        ("25", r"0.25 \times 100 = 25\%"), ("10", "20% of 50 = 10"), ("10", "2 + 3 = 5 * 2 = 10"), ("6", "2(3) = 6"),
+        ("2", "4(1/2) = 2"), ("2.5", "2 1/2 = 2.5"), ("56", "- 7 * 8 = 56"), ("-2", "(-8)^{1/3} = -2"),
+        ("0", "1/3 - 1/3 = 0"), ("x=1, y=2", "x=3-2=1, y=4/2=2"), ("-2", "x = 3 - 5 = -2"), ("8", "2**3 = 8"),
+    ],
+)  # fmt: skip
+def test_a_chain_may_calculate_round_and_convert_units(passes, expected, chain):
+    assert passes(f"<answer>{chain}</answer>", expected)

@@ -36,16 +36,16 @@ from haloforge.judge.verdicts import THIS_NODE
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verifiers import Verifier, check_tasks, get_verifier, verdict
 from haloforge.judge.verifiers.functions import RewardVerifier
-from haloforge.judge.verifiers.own_process import VerifierProcesses
+from haloforge.judge.verifiers.own_process import VerifierProcesses, clean_up_or_warn
 from haloforge.judge.verifiers.programs import ProgramVerifier
-from haloforge.judge.verifiers.registry import is_users_own
+from haloforge.judge.verifiers.registry import choose_unread, is_users_own
 
 _log = logging.getLogger("haloforge")
 
 FAULT_WINDOW = 1000
 """The count of lost verdicts (`infra_error`) is reset after this many verdicts. Otherwise a long healthy period would
 hide a machine that starts to fail late."""
-REMEMBERED = 100_000
+MAX_REMEMBERED = 100_000
 """The most tasks, and the most answers, that a judge keeps in memory before it drops them. The disk cache stays."""
 
 
@@ -91,7 +91,7 @@ class Judge:
     @property
     def keep_unread(self) -> KeepUnread:
         """Which columns of a row are passed to the verifier unparsed; an argument of `read_prompts`."""
-        return "all" if isinstance(self.verifier, RewardVerifier) else is_users_own(self.verifier)
+        return choose_unread(self.verifier, self._arguments)
 
     def check(self, tasks: Sequence[Task], bad: BadRows | None = None) -> dict[str, str]:
         """Check that answers to the tasks can be judged on this machine.
@@ -123,8 +123,10 @@ class Judge:
         """List the languages whose tools are needed. Tasks that name none need C and C++, if the verifier has them."""
         tasks = [task for task in tasks if not (task.solution or task.is_scored or task.place)]  # projects bring tools
         with_language = [task for task in tasks if task.names_language or task.tests or task.code_path]
-        defaults = {"c", "cpp"} & {*getattr(self.verifier, "rows", ())} if len(with_language) < len(tasks) else set()
-        return sorted({*languages_of(with_language), *defaults})
+        languages = set(languages_of(with_language))
+        if len(with_language) < len(tasks):
+            languages |= {"c", "cpp"}.intersection(getattr(self.verifier, "rows", ()))
+        return sorted(languages)
 
     def verify(self, answer: Answer) -> VerifyResult:
         """Verify an answer in the caller's thread, without the cache. A failing verifier gives `infra_error`."""
@@ -193,7 +195,7 @@ class Judge:
         with self._lock:
             unparsed_rows = {key: row for key, row in zip(keys, plain_rows, strict=True) if key not in self._tasks}
             if new_tasks := {key: self._read_task(row) for key, row in unparsed_rows.items()}:
-                if len(self._tasks) > REMEMBERED:
+                if len(self._tasks) > MAX_REMEMBERED:
                     self._tasks = {key: self._tasks[key] for key in keys if key in self._tasks}
                 self.check([*new_tasks.values()])
                 self._tasks |= new_tasks
@@ -208,7 +210,10 @@ class Judge:
         self._threads.shutdown(wait=False, cancel_futures=True)
         if self._processes:
             self._processes.close()
-        self.verifier.cleanup()
+        if is_users_own(self.verifier):
+            clean_up_or_warn(self.verifier)
+        else:
+            self.verifier.cleanup()
 
     def _read_task(self, row: Row) -> Task:
         try:
@@ -278,7 +283,7 @@ class _Loop:
 
     def _current_cache(self, new_answers: int) -> VerdictCache:
         """Return the cache. To bound memory, it is replaced once it is full and no call is using it."""
-        if self._cache is not None and self._remembered > REMEMBERED and not self._calls:
+        if self._cache is not None and self._remembered > MAX_REMEMBERED and not self._calls:
             self._cache.close()
             self._cache = None
         if self._cache is None:

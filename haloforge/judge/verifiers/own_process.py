@@ -6,10 +6,12 @@ lost: it is killed with its children, the verdict names the task, and the next c
 
 from __future__ import annotations
 
+import logging
 import os
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
@@ -24,6 +26,8 @@ from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.base import Verifier, explain_error, make_json_values, make_lost_verdict, verdict
 from haloforge.judge.verifiers.functions import RewardVerifier
 from haloforge.judge.verifiers.registry import get_verifier
+
+_log = logging.getLogger("haloforge")
 
 CALL_TIMEOUT_S = 600.0
 """The default of `call_timeout_s`, and the time that a process has to import the user's code."""
@@ -79,8 +83,12 @@ class VerifierProcesses:
         return results
 
     def close(self) -> None:
+        failures = set()
         while self._idle:
-            self._idle.pop().finish()
+            failures.add(self._idle.pop().finish())
+        for failure in sorted(failures - {""}):
+            _log.warning("the cleanup of verifier %s failed in a worker process: %s", self._name, failure)
+
         for process in list(self._running):
             self._kill(process)
 
@@ -94,6 +102,32 @@ class VerifierProcesses:
     def _kill(self, process: _Process) -> None:
         self._running.discard(process)
         process.kill()
+
+
+def clean_up_or_warn(verifier: Verifier) -> None:
+    """Call the `cleanup` of a user's verifier in this process, and warn if it raises or takes long.
+
+    It is not interrupted: it runs in the caller's thread, to which resources such as SQLite connections are bound.
+    """
+    subject = f"the cleanup of verifier {type(verifier).__name__}"
+    reminder = threading.Timer(CLEANUP_S, _log.warning, ["still waiting for %s after %g s", subject, CLEANUP_S])
+    with suppress(RuntimeError):  # Python may refuse new threads while it exits
+        reminder.start()
+    try:
+        failure = _try_cleanup(verifier)
+    finally:
+        reminder.cancel()
+    if failure:
+        _log.warning("%s failed: %s", subject, failure)
+
+
+def _try_cleanup(verifier: Verifier) -> str:
+    """Call the verifier's `cleanup`. Return its error, or "" if it has none."""
+    try:
+        verifier.cleanup()
+    except Exception as e:
+        return explain_error(e)
+    return ""
 
 
 def _choose_timeout(arguments: Mapping[str, Any]) -> float:
@@ -140,12 +174,20 @@ class _Process:
             raise reply
         return reply
 
-    def finish(self) -> None:
-        """Give the verifier time for its `cleanup`."""
-        with suppress(OSError, subprocess.TimeoutExpired):
+    def finish(self) -> str:
+        """Give the verifier time for its `cleanup`, then end the process. Return why the cleanup failed, or ""."""
+        try:
             self._connection.send(None)
-            self._process.wait(CLEANUP_S)
-        self.kill()
+            if not self._connection.poll(CLEANUP_S):
+                return f"it did not return within {CLEANUP_S:g} s"
+            failure: str = self._connection.recv()
+            with suppress(subprocess.TimeoutExpired):  # the user's code may have exit handlers too
+                self._process.wait(CLEANUP_S)
+            return failure
+        except (EOFError, OSError):
+            return f"it ended with exit code {self.kill()}"
+        finally:
+            self.kill()
 
     def kill(self) -> int:
         """Kill the process and its descendants, and return its exit code."""
@@ -185,7 +227,10 @@ def serve(descriptor: int) -> None:
     with suppress(EOFError):
         for answers in iter(connection.recv, None):
             connection.send(_judge(verifier, answers))
-    verifier.cleanup()
+
+    failure = _try_cleanup(verifier)
+    with suppress(OSError):  # the parent may be gone
+        connection.send(failure)
 
 
 def _judge(verifier: Verifier, answers: Sequence[Answer]) -> list[VerifyResult] | Exception:

@@ -199,11 +199,16 @@ def is_users_own(verifier: Verifier) -> bool:
     return type(verifier) not in VERIFIERS.values()
 
 
-def choose_unread(type: str, args: Mapping[str, Any]) -> KeepUnread:
-    """Decide which columns of a row go to the verifier called `type` unparsed. Raises what `kind_of` does."""
-    if not custom.names_users_own(type, args):
+def choose_unread(verifier: str | Verifier, args: Mapping[str, Any]) -> KeepUnread:
+    """Decide which columns of a row go unparsed to a verifier, or to the one of that name, which is not built.
+
+    Raises what `kind_of` does.
+    """
+    is_own = custom.names_users_own(verifier, args) if isinstance(verifier, str) else is_users_own(verifier)
+    if not is_own:
         return False
-    return "all" if issubclass(kind_of(type), RewardVerifier) else True
+    kind = kind_of(verifier) if isinstance(verifier, str) else type(verifier)
+    return "all" if issubclass(kind, RewardVerifier) else True
 
 
 @accept_former_names(prompts="tasks")
@@ -239,10 +244,11 @@ def check_tasks(
         BadInput: the verifier cannot judge a task, for example because of its language or missing test cases.
         MissingTool: no sandbox works here, or a compiler is missing.
     """
-    if (unparsed_task := next((p for p in tasks if p.origin.unread_tests), None)) and not is_users_own(verifier):
+    unparsed_task = next((task for task in tasks if task.origin.unread_tests), None)
+    if unparsed_task and not is_users_own(verifier):
         raise BadInput(format_reasons({unparsed_task.id: unparsed_task.origin.unread_tests}))
 
-    reasons = {p.id: why for p, why in zip(tasks, verifier.untrusted(tasks), strict=True) if why}
+    reasons = {task.id: reason for task, reason in zip(tasks, verifier.untrusted(tasks), strict=True) if reason}
     if reasons and not drop_untrusted:
         raise BadInput(
             f"with verifier.trust: split, answers to these cannot be judged: {format_reasons(reasons)}\n"
@@ -253,7 +259,10 @@ def check_tasks(
     try:
         verifier.check(tasks)
     except BadInput:
-        if bad is None or len(refused := _find_refused(verifier, tasks, bad)) in (0, len(tasks)):
+        if bad is None:
+            raise
+        refused = _find_refused(verifier, tasks, bad)
+        if not refused or len(refused) == len(tasks):
             raise
         bad.settle({f"task {id_}": reason for id_, reason in refused.items()})
         reasons |= refused
@@ -262,8 +271,13 @@ def check_tasks(
     for language in languages_of(task for task in tasks if task.place):
         with suppress(MissingTool):  # a mined project brings its own tools, but the verifier must know its language
             verifier.required_tools(language)
-    verifier.prepare(languages_of(task for task in tasks if not task.place) if languages is None else languages)
-    return reasons if bad is None or is_users_own(verifier) else reasons | _drop_outdated(verifier, tasks, bad)
+    if languages is None:
+        languages = languages_of(task for task in tasks if not task.place)
+    verifier.prepare(languages)
+
+    if bad is not None and not is_users_own(verifier):
+        reasons |= _drop_outdated(verifier, tasks, bad)
+    return reasons
 
 
 def _drop_outdated(verifier: Verifier, tasks: Sequence[Task], bad: BadRows) -> dict[str, str]:

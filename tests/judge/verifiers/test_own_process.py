@@ -7,6 +7,8 @@ from contextlib import closing
 import pytest
 
 from haloforge.judge.judge import Judge
+from haloforge.judge.verifiers import own_process
+from haloforge.judge.verifiers.registry import choose_unread
 from tests.support.processes import gone
 
 SOURCE = """
@@ -109,3 +111,28 @@ def test_a_batch_is_one_prompts_answers_with_their_repeats_and_is_not_cached(fil
         rows = [first | {"id": "a"}, second, first | {"id": "b"}]
         assert [result.reward for result in judge.judge_rows(rows)] == [0.5, 1, 0.5]
         assert [result.reward for result in judge.judge_rows(rows[:1])] == [1]
+
+
+@pytest.mark.parametrize(("body", "words"), [("raise KeyError('x')", "KeyError: 'x'"), ("time.sleep(1.5)", "1 s")])
+def test_a_cleanup_that_fails_or_hangs_is_named(file, body, words, monkeypatch, caplog):
+    monkeypatch.setattr(own_process, "CLEANUP_S", 1)
+    file.write_text(f"import time\n{SOURCE}\n    def cleanup(self):\n        {body}\n")
+    with closing(Judge(f"{file}:Class")) as judge:
+        assert ask(judge, "go on").reward == 1
+
+    in_child, in_parent = caplog.messages
+    for warning in (in_child, in_parent):
+        assert "the cleanup of verifier Class" in warning
+        assert words in warning
+
+
+def test_a_cleanup_that_works_gives_no_warning(file, caplog):
+    with closing(Judge(f"{file}:Class")) as judge:
+        ask(judge, "go on")
+    assert not caplog.messages
+
+
+def test_a_verifier_gets_the_same_columns_by_name_and_as_an_object(file):
+    for name, expected in {"math": False, f"{file}:Class": True, f"{file}:function": "all"}.items():
+        with closing(Judge(name)) as judge:
+            assert judge.keep_unread == choose_unread(name, {}) == expected

@@ -25,6 +25,8 @@ from benchmarks.night.real_loop import play_night
 from haloforge.core.cpus import count_cpus
 
 SIZES = (200, 2000, 20_000)
+AT_MOST = True
+AT_LEAST = False
 
 
 class Aim(NamedTuple):
@@ -37,19 +39,19 @@ class Aim(NamedTuple):
 
 
 AIMS = {
-    "lost 10": Aim("a model that lost 10 points is selected", "%", True, 10, 1),
-    "lost 3": Aim("one that lost 3 points", "%", True, None, 12),
-    "gained 5": Aim("a gain of 5 points is thrown away", "%", True, 20, 3),
-    "peak": Aim("points kept of a temporary 10-point peak", "", False, 6, 8),
-    "healthy": Aim("a healthy run rolls back", "%", True, 10, 10),
-    "references": Aim("references worth 10 points are dropped", "%", True, 20, 5),
-    "gained 10": Aim('a gain of 10 points is called "Better"', "%", False, None, 80),
-    "no gain": Aim('no gain is called "Better"', "%", True, 3, 3),
-    "memorising": Aim("… with a learner that only memorises", "%", True, 3, 3),
-    "time used": Aim("time used", "%", False, 90, 90),
-    "evaluation": Aim("… of which validation and test", "%", True, 15, 15),
-    "harmful": Aim("time on harmful references", " h", True, 1, 1),
-    "collapse": Aim("time after a collapse", " h", True, 1, 1),
+    "lost 10": Aim("a model that lost 10 points is selected", "%", AT_MOST, small=10, large=1),
+    "lost 3": Aim("one that lost 3 points", "%", AT_MOST, small=None, large=12),
+    "gained 5": Aim("a gain of 5 points is thrown away", "%", AT_MOST, small=20, large=3),
+    "peak": Aim("points kept of a temporary 10-point peak", "", AT_LEAST, small=6, large=8),
+    "healthy": Aim("a healthy run rolls back", "%", AT_MOST, small=10, large=10),
+    "references": Aim("references worth 10 points are dropped", "%", AT_MOST, small=20, large=5),
+    "gained 10": Aim('a gain of 10 points is called "Better"', "%", AT_LEAST, small=None, large=80),
+    "no gain": Aim('no gain is called "Better"', "%", AT_MOST, small=3, large=3),
+    "memorising": Aim("… with a learner that only memorises", "%", AT_MOST, small=3, large=3),
+    "time used": Aim("time used", "%", AT_LEAST, small=90, large=90),
+    "evaluation": Aim("… of which validation and test", "%", AT_MOST, small=15, large=15),
+    "harmful": Aim("time on harmful references", " h", AT_MOST, small=1, large=1),
+    "collapse": Aim("time after a collapse", " h", AT_MOST, small=1, large=1),
 }
 
 

@@ -33,9 +33,9 @@ from haloforge.run.rollout.paired_gain import Scores, estimate_gain, number_grou
 @dataclass(frozen=True)
 class Outcome:
     gain: float
-    """The true gain of the delivered model."""
+    """The true gain of the selected model."""
     is_trained: bool
-    """Whether a trained model is delivered."""
+    """Whether a trained model is selected."""
     rollbacks: int
     has_dropped_references: bool
     is_called_better: bool
@@ -52,12 +52,12 @@ class HeldOutSet:
         self.problems = number_groups(map(parse_problem, ids))
         self.is_memorised = np.array([parse_problem(id_) in trained_problems for id_ in ids])
 
-    def draw_tasks(self, chance: np.random.Generator) -> None:
+    def draw_tasks(self, rng: np.random.Generator) -> None:
         """Begin a night with new difficulties."""
-        self._chance = chance
+        self._rng = rng
         self._difficulty = self._draw()
         self._luck = self._draw()
-        self._learns = chance.random(len(self.problems)) < self.learner.share_that_learns
+        self._learns = rng.random(len(self.problems)) < self.learner.share_that_learns
 
     def answer(self, progress: Progress) -> Scores:
         if progress == Progress():
@@ -71,16 +71,16 @@ class HeldOutSet:
         return (solved | self.is_memorised).astype(float)
 
     def _draw(self) -> NDArray[np.float64]:
-        return self._chance.standard_normal(len(self.problems))[self.problems]
+        return self._rng.standard_normal(len(self.problems))[self.problems]
 
 
 class Night:
     """One night, with the stages of `run_raft` reduced to what its decisions see."""
 
-    def __init__(self, file: TaskFile, validation: HeldOutSet, chance: np.random.Generator) -> None:
+    def __init__(self, file: TaskFile, validation: HeldOutSet, rng: np.random.Generator) -> None:
         self.config = file.config
         self.validation = validation
-        self.chance = chance
+        self.rng = rng
         self.interval = choose_interval(len(file.validation), file.config.in_flight)
         self.training_tasks = len(file.training)
 
@@ -107,7 +107,7 @@ class Night:
         prompts = self.config.raft.update_size or self.training_tasks
         size = prompts * self.config.raft.samples_per_prompt
         rewards: list[NDArray[np.float64]] = []
-        has_lost = False
+        has_regressed = False
 
         while self.samples < NIGHT_SAMPLES:
             before = self.samples
@@ -115,14 +115,14 @@ class Night:
             if watches_rewards:
                 rewards.append(self._draw_rewards(prompts))
 
-            if (has_lost or find_collapse(rewards)) and self.rollbacks < self.config.raft.max_undos:
-                self.progress = self.saved[self.lineage.go_back(before)]
+            if (has_regressed or find_collapse(rewards)) and self.rollbacks < self.config.raft.max_undos:
+                self.progress = self.saved[self.lineage.roll_back(before)]
                 self.rollbacks += 1
                 rewards = []
-                has_lost = False
+                has_regressed = False
             else:
                 self.progress = replace(self.progress, samples=self.progress.samples + size / 2**self.rollbacks)
-                has_lost = self._is_due() and self._validate()
+                has_regressed = self._is_due() and self._validate()
 
     def close(self) -> Progress:
         """Validate the newest weights, and return what the selected ones were trained on."""
@@ -131,8 +131,8 @@ class Night:
         return self.saved[self.lineage.select()]
 
     def _draw_rewards(self, prompts: int) -> NDArray[np.float64]:
-        difficulty = self.chance.standard_normal((prompts, 1))
-        luck = self.chance.standard_normal((prompts, self.config.raft.samples_per_prompt))
+        difficulty = self.rng.standard_normal((prompts, 1))
+        luck = self.rng.standard_normal((prompts, self.config.raft.samples_per_prompt))
         skill = START_SKILL + self.validation.learner.get_gain(self.progress)
         return np.asarray(solve(skill, difficulty, luck, SAMPLED_LUCK).mean(axis=1))
 
@@ -140,10 +140,10 @@ class Night:
         return is_validation_due(self.interval, self.validated_at, self.samples)
 
     def _validate(self) -> bool:
-        """Add a checkpoint, and return whether it shows a clear loss."""
+        """Add a checkpoint, and return whether it shows a significant regression."""
         self._save(is_closing=False)
         self.validated_at.append(self.samples)
-        return self.lineage.find_loss(look=len(self.validated_at)) is not None
+        return self.lineage.find_regression(look=len(self.validated_at)) is not None
 
     def _save(self, is_closing: bool) -> None:
         scores = self.validation.answer(self.progress)
@@ -165,21 +165,21 @@ def simulate(learner: Learner, size: int, seeds: Iterable[int], watches_rewards:
 
     outcomes = []
     for seed in seeds:
-        chance = np.random.default_rng([size, seed])
-        validation.draw_tasks(chance)
-        test.draw_tasks(chance)
+        rng = np.random.default_rng([size, seed])
+        validation.draw_tasks(rng)
+        test.draw_tasks(rng)
 
-        night = Night(file, validation, chance)
+        night = Night(file, validation, rng)
         if learner.has_references:
             night.train_on_references()
-            night.progress = night.saved[night.lineage.go_back()]
+            night.progress = night.saved[night.lineage.roll_back()]
         has_dropped_references = not night.progress.references
         night.train_on_samples(watches_rewards)
-        delivered = night.close()
+        selected = night.close()
 
-        is_trained = delivered != Progress()
-        tested = estimate_gain(test.answer(delivered), test.answer(Progress()), test.groups)
+        is_trained = selected != Progress()
+        tested = estimate_gain(test.answer(selected), test.answer(Progress()), test.groups)
         is_called_better = is_trained and tested.is_significant and tested.mean > 0
-        gain = learner.share_that_learns * learner.get_gain(delivered)
+        gain = learner.share_that_learns * learner.get_gain(selected)
         outcomes.append(Outcome(gain, is_trained, night.rollbacks, has_dropped_references, is_called_better))
     return outcomes

@@ -28,7 +28,7 @@ NIGHT_S = 10 * HOUR
 ANSWER_S = 0.6
 """The seconds of one answer, and of training on one."""
 NIGHT_SAMPLES = 37_000
-"""About so many samples fit into the night."""
+"""About this many samples fit into the night."""
 START_SKILL = 0.5
 GREEDY_LUCK = 0.082
 SAMPLED_LUCK = 0.15
@@ -48,7 +48,7 @@ class Progress:
 @dataclass(frozen=True)
 class Learner:
     gain: Callable[[Progress], float]
-    """The true gain over the start point, once anything is trained."""
+    """The true gain over the starting model, once anything is trained."""
     has_references: bool = False
     memorises: bool = False
     """It solves each task whose problem is in training, in any wording. Its file has three wordings of each."""
@@ -115,11 +115,11 @@ class TaskFile:
 @cache
 def make_file(size: int, wordings: int = 1) -> TaskFile:
     """Make a file in which the wordings of a problem have nothing in common but their reference."""
-    chance = random.Random(0)
+    rng = random.Random(0)
     tasks = {}
     for number in range(size):
         problem, wording = divmod(number, wordings)
-        text = " ".join(f"w{chance.randrange(5000)}" for _ in range(8))
+        text = " ".join(f"w{rng.randrange(5000)}" for _ in range(8))
         task = Task(f"{problem}-{wording}", text, "c", (Case("1", "1"),), reference=f"program {problem}")
         tasks[task.id] = task
 

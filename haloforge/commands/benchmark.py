@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -13,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 
 from haloforge import config as schema
+from haloforge.commands.benchmark_job import measure_and_print, print_ranking
 from haloforge.commands.database import Database, NoValues, Tables, choose_database
 from haloforge.commands.options import Debug, Quiet, Set, SkipBad
 from haloforge.commands.raft import Temperature, Verifier
@@ -20,18 +18,14 @@ from haloforge.config import RaftConfig
 from haloforge.config.idle import is_for_training
 from haloforge.config.reading import set_nested
 from haloforge.core import paths
-from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.progress.terminal import exit_on_error, show
 
 if TYPE_CHECKING:
-    from haloforge.benchmark.definition import Benchmark
     from haloforge.benchmark.served import FormName, Server
-    from haloforge.judge.tasks.bad_rows import BadRows
 
 app = typer.Typer(no_args_is_help=True)
-
-COMPARISON_PAGE = "compare.html"
 
 Model = Annotated[str | None, typer.Option(help="model or adapter (folder or hub id), or the folder of a run")]
 AnyModel = Annotated[
@@ -344,126 +338,3 @@ def choose_server(
     for text in request or ():
         set_nested(fields, *schema.parse_setting(text, "--request", "reasoning_effort=low"))
     return Server(url, at_once, form or "auto", fields)
-
-
-def measure_and_print(
-    config: RaftConfig,
-    name: str,
-    tasks: dict[str, Task],
-    models: Sequence[str] | None,
-    samples: int,
-    k: str | None,
-    output: str | None,
-    answers: str | None,
-    fresh: bool,
-    quiet: bool,
-    server: Server | None = None,
-    bad: BadRows | None = None,
-    command: tuple[str, ...] = (),
-) -> None:
-    """Evaluate the models, or verify the ready-made `answers`, and print the result. Several models are ranked."""
-    from haloforge.benchmark.figures import choose_ks
-    from haloforge.benchmark.job import Benchmark, collect_references, judge_answers, measure_model
-    from haloforge.benchmark.results import format_result
-    from haloforge.jobs.preparation.tasks import make_bad_rows
-    from haloforge.judge.tasks.answers import UnusableRow, read_answers
-
-    bad = bad or make_bad_rows(config)
-    ks = parse_ks(k)
-    if not models:
-        models = [config.start_point] if config.start_point else []
-    models = list(dict.fromkeys(models))
-    usage_hint = "name a model with --model, or answers with --answers"
-    if answers and models:
-        raise BadInput(f"{usage_hint}; not both")
-    if not answers and not models:
-        raise BadInput(usage_hint)
-
-    result_file = paths.resolve_output(output or f"results/{Path(answers or models[0]).name}-{name}.json")
-    if not answers:
-        benchmark = Benchmark(config, name, tasks, result_file, samples, choose_ks(ks, samples), command=command)
-        benchmark = benchmark.without_bad_rows(bad)
-        if len(models) > 1:
-            folder = result_file if output else result_file.parent
-            return measure_and_rank(benchmark, models, folder, fresh, quiet, server)
-        result = measure_model(benchmark, models[0], fresh, quiet, server)
-    else:
-        benchmark = Benchmark(config, name, tasks, result_file, ks=ks or ()).without_bad_rows(bad)
-        if answers == "reference":
-            loaded_answers = collect_references(benchmark.tasks)
-        else:
-            path = paths.find_input(answers, "answers")
-            unusable: list[UnusableRow] = []
-            loaded_answers = read_answers(path, benchmark.tasks.values(), unusable.append, config.verifier.untested)
-            bad.settle({f"{path}, {row.place}": row.reason for row in unusable})
-        result = judge_answers(benchmark, loaded_answers, answers, quiet)
-    show(*format_result(result, paths.format_path(result_file)))
-
-
-def measure_and_rank(
-    benchmark: Benchmark, models: Sequence[str], folder: Path, fresh: bool, quiet: bool, server: Server | None
-) -> None:
-    """Evaluate each model in turn and print the ranking. If a model fails, the others are still ranked."""
-    from haloforge.benchmark.comparison_page import require_own_page
-    from haloforge.benchmark.definition import require_own_result
-    from haloforge.benchmark.job import measure_model
-    from haloforge.benchmark.local import find_start_point
-
-    if folder.suffix == ".json" or folder.is_file():
-        raise BadInput(f"--output is the file {folder.name}; for several models name a folder")
-    # Report a mistyped model name now, not after the earlier models have been evaluated.
-    if not server:
-        for model in models:
-            find_start_point(model)
-
-    are_distinct = len({Path(model).name for model in models}) == len(models)
-    names = {model: Path(model).name if are_distinct else model.strip("./").replace("/", "--") for model in models}
-    results = {model: folder / f"{name}-{benchmark.name}.json" for model, name in names.items()}
-    for file in results.values():
-        require_own_result(file, fresh)
-    require_own_page(folder / COMPARISON_PAGE)
-
-    files = {}
-    failures = []
-    for model, file in results.items():
-        try:
-            measure_model(replace(benchmark, output=file), model, fresh, quiet, server)
-        except RunStopped as e:
-            failures.append(f"{model} is not ranked: {e}")
-            show(failures[-1])
-        else:
-            files[names[model]] = file
-            show(f"result: {paths.format_path(file)}")
-    if files:
-        print_ranking(files)
-    if failures:
-        raise RunStopped("\n".join(failures))
-
-
-def print_ranking(files: Mapping[str, Path], page: Path | None = None) -> None:
-    """Print the ranking of the result files (label → path) and write the HTML page, by default beside the first."""
-    from haloforge.benchmark.comparison_page import require_own_page, write_comparison_page
-    from haloforge.benchmark.ranking import rank_results
-    from haloforge.benchmark.results import build_result_table, read_result
-
-    folder = next(iter(files.values())).parent
-    if page is None and os.access(folder, os.W_OK):
-        page = folder / COMPARISON_PAGE
-    if page:
-        require_own_page(page)
-
-    ranking = rank_results({name: read_result(file) for name, file in files.items()}, files)
-    show(ranking.scope, *ranking.warnings, build_result_table(ranking.list_rows(), ranking.ks), *ranking.list_notes())
-    for lines in ranking.differences:
-        show("", *lines)
-    show("", ranking.verdict)
-    if page:
-        write_comparison_page(ranking, files, page)
-        show(f"page: {paths.format_path(page)}")
-
-
-def parse_ks(text: str | None) -> tuple[int, ...] | None:
-    try:
-        return None if text is None else tuple(int(part) for part in text.split(","))
-    except ValueError:
-        raise BadInput(f"--k {text} is no list of whole numbers, such as 1,5,10") from None

@@ -41,7 +41,7 @@ SECTIONS = {
     },
     "Verify without a model": {
         "verify": Command("verify:verify", "Build and test answers in the sandbox."),
-        "verifiers": Command("verify:app", "List and test the verifiers of this machine."),
+        "verifiers": Command("verifiers:app", "List and test the verifiers of this machine."),
         "mcp": Command("mcp:serve", "Serve a coding assistant by the Model Context Protocol."),
     },
     "Install and check": {

@@ -188,13 +188,13 @@ def compute_cache_bytes(sizing: Sizing, plan: GpuPlan, free: int) -> int:
 def _read_inputs(config: RaftConfig) -> tuple[str, int, PromptSizes]:
     """Return the base model's folder, the longest prompt's length in tokens, and the sizes of all prompts."""
     from haloforge.jobs.preparation.raft import prepare_run
-    from haloforge.jobs.preparation.start import ask_as_trained
+    from haloforge.jobs.preparation.start import use_trained_prompt_format
     from haloforge.model.checkpoint import find_model, read_adapter_config
 
     if config.start_point is None:
         raise BadInput("model missing: name it with --model or --checkpoint, or in the config")
     if config.prompts:
-        prepared = prepare_run(ask_as_trained(config))
+        prepared = prepare_run(use_trained_prompt_format(config))
         assert prepared.first_prompt is not None
         return prepared.start.base_dir, prepared.first_prompt.longest_tokens, prepared.first_prompt.sizes
 

@@ -1,4 +1,4 @@
-"""`haloforge verify`, which verifies answers without a model or a run, and `haloforge verifiers list`."""
+"""`haloforge verify`: verify answers without a model or a run."""
 
 from __future__ import annotations
 
@@ -27,9 +27,6 @@ from haloforge.progress.terminal import cancel_on_sigterm, exit_on_error, print_
 
 if TYPE_CHECKING:
     from haloforge.commands.verify_job import VerifyJob
-    from haloforge.judge.verifiers.self_test import SelfTestResult
-
-app = typer.Typer(no_args_is_help=True)
 LOCAL_CLUSTER = "auto"
 """Ray's address for the cluster that is running on this machine."""
 NOTHING_CHECKED = (
@@ -233,47 +230,3 @@ def print_summary(stage: Stage, from_cache: int, rows: VerdictRows | None) -> No
         show(*lines)
     else:
         print_to_stderr("\n".join(lines))
-
-
-@app.command("list", cls=BareClusterOption)
-def list_verifiers(cluster: Cluster = None, debug: Debug = False) -> None:
-    """List verifiers with their tools, and run a self-test of each. Exits with 1 if one fails."""
-    with exit_on_error(debug, quiet=not debug):
-        results: list[SelfTestResult] = []
-        if cluster is None:
-            from haloforge.judge import sandbox
-            from haloforge.judge.verifiers import VERIFIERS
-            from haloforge.judge.verifiers.self_test import run_self_test
-
-            show(f"this machine: {sandbox.level()}")
-            for name in VERIFIERS:  # self-tests can take seconds, so print each result at once
-                _, tests = run_self_test([name])
-                show(*format_rows(tests))
-                results += tests
-        else:
-            from haloforge.actors.cluster_verifiers import run_self_tests
-
-            for number, (node, level, tests) in enumerate(asyncio.run(run_self_tests(cluster))):
-                if number:
-                    show("")
-                show(*format_node(node, level, tests))
-                results += tests
-        raise typer.Exit(EXIT_FAILURES if any(test.works is False for test in results) else EXIT_DONE)
-
-
-def format_node(node: str, level: str, tests: Iterable[SelfTestResult]) -> Iterable[str]:
-    """Format one node's sandbox level and self-test results."""
-    return [f"{node}: {level}", *format_rows(tests)]
-
-
-def format_rows(tests: Iterable[SelfTestResult]) -> Iterable[str]:
-    """Yield a line for each verifier and language, followed by a line with its tools' versions."""
-    previous_verifier = ""
-    for test in tests:
-        tools = ", ".join(version or f"no {tool}" for tool, version in test.tools.items())
-        outcome = {True: "works: ", False: "FAILED: ", None: ""}[test.works]
-        name = test.verifier if test.verifier != previous_verifier else ""
-        previous_verifier = test.verifier
-        yield f"{name:<10} {test.language:<11} {outcome}{test.details}"
-        if tools:
-            yield f"{'':<10} {'':<11} {tools}"

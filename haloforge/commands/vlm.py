@@ -8,6 +8,7 @@ import typer
 
 from haloforge.commands import benchmark as benchmarks
 from haloforge.commands import raft as flags
+from haloforge.commands.benchmark_job import measure_and_print
 from haloforge.commands.options import Debug, DryRun, Quiet, Set, collect_settings
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
@@ -121,7 +122,7 @@ def benchmark(
 
         _look_for_model(model or settings.start_point, is_fetched=dataset in IMAGE_SETS and not input)
         tasks = load_image_tasks(dataset, split, input, limit)
-        benchmarks.measure_and_print(
+        measure_and_print(
             settings,
             Path(dataset).stem,
             tasks,

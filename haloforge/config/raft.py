@@ -55,7 +55,7 @@ class RaftBlock(Block):
     min_prompts: Positive = recipe.MIN_PROMPTS
     """Kept samples accumulate across updates, and are trained on once they cover this many prompts or the cycle
     ends."""
-    max_undos: Count = recipe.MAX_UNDOS
+    max_undos: Count = recipe.MAX_ROLLBACKS
     """Maximum number of rollbacks. After a significant regression on the validation set or a reward collapse, the run
     rolls back to its best checkpoint and halves the learning rate. With none left, a collapse stops the run."""
     adaptive: bool = True

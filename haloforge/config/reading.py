@@ -5,7 +5,6 @@ Each value remembers its layer. So `config show` can print its source, and a typ
 
 from __future__ import annotations
 
-import io
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -13,13 +12,13 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Generic, TypeVar
 
-import yaml
 from pydantic import BaseModel, ValidationError
 
 import haloforge
 from haloforge.config.blocks import Block, expand_short_form
 from haloforge.config.former_keys import FORMER_KEYS
 from haloforge.config.other_names import translate_keys
+from haloforge.config.strict_yaml import parse_yaml
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.sealing import unseal_secrets
@@ -27,9 +26,6 @@ from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.core.texts import read_text
 
 ConfigT = TypeVar("ConfigT", bound=Block)
-
-MAX_YAML_VALUES = 100_000
-"""Each use of a YAML alias counts again, because a few lines of aliases can expand to billions of values."""
 RENAMED_KEYS = {
     "base_model": "model",
     "output": "output_dir",
@@ -197,50 +193,6 @@ def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
         return f"{paths.format_path((folder / file_name).absolute())}:{class_name}" if is_beside_config else value
 
     return {key: locate(key, value) for key, value in values.items()}
-
-
-def parse_yaml(text: str, source: str) -> Any:
-    """Parse YAML that a user wrote. Raises BadInput, whose message begins with `source`."""
-    try:
-        # Given a stream, PyYAML's errors do not quote the line, which may contain a secret.
-        return yaml.load(io.StringIO(text), Loader=_StrictLoader)
-    except (yaml.YAMLError, RecursionError) as e:
-        reason = "it is nested too deeply" if isinstance(e, RecursionError) else e
-        raise BadInput(f"{source} is not valid YAML: {reason}") from e
-
-
-class _StrictLoader(yaml.SafeLoader):
-    """Refuses duplicate keys and runaway aliases, and reports the line of any value that it cannot construct."""
-
-    def construct_document(self, node: yaml.Node) -> Any:
-        nodes = [node]
-        for visited in nodes:  # the list grows as it is walked
-            if isinstance(visited, yaml.MappingNode):
-                _check_keys(key for key, _ in visited.value)
-                nodes += [value for _, value in visited.value]
-            elif isinstance(visited, yaml.SequenceNode):
-                nodes += visited.value
-            if len(nodes) > MAX_YAML_VALUES:
-                raise yaml.YAMLError(f"with its aliases written out it has over {MAX_YAML_VALUES:,} values")
-        return super().construct_document(node)
-
-    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
-        try:
-            return super().construct_object(node, deep)
-        except (ValueError, LookupError, AttributeError) as e:  # such as a date in month 13
-            kind = node.tag.rpartition(":")[2]
-            raise yaml.YAMLError(f"the value in line {node.start_mark.line + 1} is no proper {kind} ({e})") from e
-
-
-def _check_keys(keys: Iterable[yaml.Node]) -> None:
-    lines: dict[str, int] = {}
-    for key in keys:
-        line = key.start_mark.line + 1
-        if not isinstance(key, yaml.ScalarNode):
-            raise yaml.YAMLError(f"a key in line {line} is no text; fill in or quote a placeholder like {{{{ name }}}}")
-        if key.value in lines:
-            raise yaml.YAMLError(f"key {key.value!r} is there twice, in lines {lines[key.value]} and {line}")
-        lines[key.value] = line
 
 
 def flatten(data: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:

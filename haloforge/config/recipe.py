@@ -25,7 +25,7 @@ WARMUP_STEPS = 16
 """Adam's first steps move every weight by the full rate, whatever the gradient. Four of them can break a model."""
 MIN_PROMPTS = 4
 AVERAGE_STEPS = 50
-MAX_UNDOS = 3
+MAX_ROLLBACKS = 3
 MIN_REFERENCE_STEPS = 2 * WARMUP_STEPS
 """With few references, SFT uses smaller batches and then more epochs, so that its cycle outlasts the warm-up."""
 DROPOUT = 0.0

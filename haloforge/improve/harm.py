@@ -17,7 +17,7 @@ from haloforge.trainer.scaling import is_scalable, scale_adapter
 
 SCALES = (75, 50)
 """An adapter that causes a regression is tried again at these percentages of its strength."""
-TOLERATED_LOSS = 0.05
+TOLERATED_REGRESSION = 0.05
 """Losing this share of the ordinary validation tasks, or one task, is tolerated: any update changes a few answers."""
 MIN_JUDGING_FAMILIES = 6
 """With fewer independent task families than this, validation can detect a large regression, but not a lack of gain."""
@@ -37,7 +37,7 @@ class Choice:
     """The name of the trained model's folder, or None if the base model is best."""
     percent: int = 100
     harms: dict[str, str] = field(default_factory=dict)
-    """Stage → its regression on ordinary tasks at full strength, such as "30 → 24 of 40"."""
+    """Stage → its regression on general coding tasks at full strength, such as "30 → 24 of 40"."""
 
     @property
     def name(self) -> str:
@@ -48,19 +48,19 @@ class Choice:
 
 
 @dataclass(frozen=True)
-class HarmCheck:
+class RegressionCheck:
     folder: ImproveFolder
     experiment: Experiment
     ordinary: OrdinaryCode
     has_time: Callable[[], bool]
     """Whether one more scaled adapter can be measured."""
 
-    def find_harmless(self, model: Path) -> Choice:
+    def choose_model(self, model: Path) -> Choice:
         """Choose the model, or else its strongest scaled version without a regression.
 
         If the regression check cannot be run, the model is accepted as it is.
         """
-        harm = self._find_harm(model)
+        harm = self._find_regression(model)
         if not harm:
             return Choice(model.name)
 
@@ -83,8 +83,8 @@ class HarmCheck:
             if name != stage.name:
                 shutil.rmtree(self.folder.path / name, ignore_errors=True)
 
-    def _find_harm(self, model: Path) -> str | None:
-        """Describe the regression on ordinary tasks: "" if there is none, None if it could not be measured."""
+    def _find_regression(self, model: Path) -> str | None:
+        """Describe the regression on general coding tasks: "" if there is none, None if it could not be measured."""
         before = self.experiment.read(Measurement.ORDINARY_VALIDATION_START)
         if before is None:
             return None
@@ -96,12 +96,12 @@ class HarmCheck:
         solved_before = count_solved(before)
         solved_after = count_solved(after)
         tasks = len(before["problems"])
-        is_harmed = solved_before - solved_after > max(1, TOLERATED_LOSS * tasks)
+        is_harmed = solved_before - solved_after > max(1, TOLERATED_REGRESSION * tasks)
         return f"{solved_before} → {solved_after} of {tasks}" if is_harmed else ""
 
     def _is_good(self, model: Path) -> bool:
-        """Whether a scaled adapter has no regression on ordinary tasks, and still passes validation on the user's."""
-        if self._find_harm(model) != "":
+        """Whether a scaled adapter has no regression in general coding, and still passes validation."""
+        if self._find_regression(model) != "":
             return False
         name = f"validation-{model.name}"
         with allow_failure():

@@ -35,7 +35,7 @@ def write_ordinary_tasks(folder: ImproveFolder, plan: Plan, own_texts: Collectio
 
 
 class OrdinaryCode:
-    """Measures models on ordinary tasks. A measurement that fails is left out."""
+    """Measures models on general coding tasks. A measurement that fails is left out."""
 
     def __init__(self, folder: ImproveFolder, experiment: Experiment) -> None:
         self._folder = folder

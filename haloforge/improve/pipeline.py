@@ -35,7 +35,7 @@ from haloforge.improve.folder import (
     describe_options,
     write_settings,
 )
-from haloforge.improve.harm import Choice, HarmCheck, passes_validation
+from haloforge.improve.harm import Choice, RegressionCheck, passes_validation
 from haloforge.improve.ordinary import OrdinaryCode
 from haloforge.improve.tasks import TaskMaker
 from haloforge.improve.teacher import ask_teacher
@@ -343,16 +343,16 @@ class Pipeline:
             return Choice(**stored["choice"])
 
         # Further training invalidates everything that was derived from the earlier model.
-        harm_check = HarmCheck(folder, experiment, self._ordinary, self._has_time_to_scale)
+        regression_check = RegressionCheck(folder, experiment, self._ordinary, self._has_time_to_scale)
         if has_trained_further:
-            harm_check.discard(folder.run)
+            regression_check.discard(folder.run)
             for name in (Measurement.RAFT, Measurement.SCALED, Measurement.ORDINARY_END):
                 experiment.discard(name)
             self._steps.forget(REPORT_STEP)
             self._steps.forget(EXPORT_STEP)
 
         write_text(folder.choice, json.dumps({"trained": training_state}) + "\n")
-        choice = harm_check.find_harmless(stages[0]) if stages else Choice()
+        choice = regression_check.choose_model(stages[0]) if stages else Choice()
         write_text(folder.choice, json.dumps({"trained": training_state, "choice": asdict(choice)}, indent=1) + "\n")
         return choice
 

@@ -19,7 +19,7 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.report import describe_references
 from haloforge.run.rollout.significance import CHANCE_LEVEL
 
-NOTICEABLE_LOSS = 3
+NOTICEABLE_REGRESSION = 3
 """Warn if this many ordinary tasks are lost. On a few dozen tasks, a significance test would miss most regressions."""
 STAGE_TITLES = {
     Measurement.START: "before",
@@ -58,7 +58,7 @@ def summarise(
     after = results.get(reported)
     verdict = describe_gain(before, after) if after else "No trained model was measured."
 
-    sentences = [describe_training(folder, choice), describe_harms(choice)]
+    sentences = [describe_training(folder, choice), describe_regressions(choice)]
     if Measurement.ORDINARY_END in results:
         sentences.append(describe_ordinary_code(results[Measurement.ORDINARY_START], results[Measurement.ORDINARY_END]))
     if folder.report.exists() and after:
@@ -106,7 +106,7 @@ def _count_solved_among(result: Result, ids: Collection[str]) -> int:
     return sum(bool(problem["greedy"]) for id_, problem in result["problems"].items() if id_ in ids)
 
 
-def describe_harms(choice: Choice) -> str:
+def describe_regressions(choice: Choice) -> str:
     scaled = f", so the adapter is scaled to {choice.percent}%" if choice.percent < 100 else ""
     losses = ", ".join(choice.harms.values())
     return f"Training caused a regression on general coding tasks ({losses}){scaled}." if losses else ""
@@ -126,7 +126,7 @@ def describe_ordinary_code(before: Result, after: Result) -> str:
     solved_after = count_solved(after)
     name = "HumanEval tasks" if before["benchmark"] == "humaneval" else "built-in tasks (HumanEval was unavailable)"
     counts = f"{solved_before} → {solved_after} of {len(before['problems'])} {name}."
-    if solved_before - solved_after >= NOTICEABLE_LOSS:
+    if solved_before - solved_after >= NOTICEABLE_REGRESSION:
         return f"Warning: the model got worse at general coding, {counts}"
     return f"General coding: {counts} So few tasks can miss a regression of ten points."
 

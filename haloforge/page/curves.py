@@ -15,7 +15,7 @@ from haloforge.run.folders.statistics import (
     get_split,
     has_reward_function,
 )
-from haloforge.run.reports.report import STAGES
+from haloforge.run.reports.tables import STAGES
 from haloforge.run.rollout.significance import compute_wilson_interval
 
 Point = tuple[float, float, float, float]

@@ -70,7 +70,7 @@ def list_criteria(statistics: Statistics) -> set[str]:
 
 
 def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | None = None) -> Finding:
-    """Compare the selected model with the start point: on the given set, or else on the test sets."""
+    """Compare the selected model with the starting model: on the given set, or else on the test sets."""
     best = get_best(statistics)
     start = next((entry for entry in statistics["cycles"] if entry.get("complete")), None)
     if start is None:
@@ -109,7 +109,7 @@ def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | 
 
 
 def _describe_validation(statistics: Statistics) -> str:
-    """Give the validation rate of the selected checkpoint, or of the newest if the start point is selected."""
+    """Give the validation rate of the selected checkpoint, or of the newest if the starting model is selected."""
     best = get_best(statistics)
     start = find_checkpoint_entry(statistics, Checkpoint(0))
     newest = next(reversed(statistics["checkpoints"]), None)
@@ -135,7 +135,7 @@ def _list_facts(statistics: Statistics, config: dict[str, Any]) -> Iterator[str]
 
     raft = config.get("raft", {})
     planned = raft.get("num_cycles") or statistics["run"].get("num_cycles")
-    # Cycle 0 only measures the start point.
+    # Cycle 0 only measures the starting model.
     done = sum(1 for entry in statistics["cycles"] if entry["cycle"] > 0 and entry.get("complete"))
     if planned:
         yield f"{done} of {_format_cycles(planned)} complete"

@@ -16,7 +16,8 @@ from typing import Any
 
 import pytest
 
-from haloforge.commands.verify import format_node, format_verdict
+from haloforge.commands.verifiers import format_node
+from haloforge.commands.verify import format_verdict
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Task, VerifyResult
 from haloforge.judge.judge import Judge

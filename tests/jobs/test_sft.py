@@ -30,7 +30,7 @@ from haloforge.run.folders.output import OutputFolder
 from haloforge.trainer import checkpoints
 from haloforge.trainer.plan import StepPlan
 from haloforge.trainer.schedule import CheckpointSchedule, EvalHistory, is_due
-from tests.support.tiny_models import change_last_weight
+from tests.support.tiny_models import build_model, change_last_weight
 
 # ── when something is due, and when a training ends ─────────────────────────────────────────────────────────────────
 
@@ -416,7 +416,7 @@ def test_a_dry_run_shows_the_first_prompt_among_several_kinds_of_conversation(pl
     ]
     (place / "mixed.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
 
-    assert sft(*GOOD, "--data", "mixed.jsonl", "--dry-run") == 0
+    assert sft(*GOOD, "--data", "mixed.jsonl", "--model", str(build_model(place / "tiny")), "--dry-run") == 0
     _, shown = capsys.readouterr().out.split("the first prompt as the model gets it")
     assert "alpha" in shown
 

@@ -24,7 +24,7 @@ from haloforge.jobs.preparation.prompt_language import RenderedPrompt, add_langu
 from haloforge.jobs.preparation.references import ReferenceAnswers, collect_references
 from haloforge.jobs.preparation.replay import read_replay_examples
 from haloforge.jobs.preparation.split import add_missing_groups, find_unused, separate_validation
-from haloforge.jobs.preparation.start import ask_as_trained, find_start, require_method, warn_of_limits
+from haloforge.jobs.preparation.start import find_start, require_method, use_trained_prompt_format, warn_of_limits
 from haloforge.jobs.preparation.tasks import choose_tasks, make_bad_rows
 from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
@@ -111,7 +111,7 @@ class PreparedRun:
         return replace(self, prompts=change(self.prompts), held_out=held_out)
 
     def identity(self, config: RaftConfig) -> dict[str, Any]:
-        """What must stay the same when the run is resumed: settings, and digests of the prompts and the start point."""
+        """What must stay the same on a resume: settings, and digests of the prompts and the starting model."""
         return {**select_identity(config), "prompts_digest": self.prompts_digest, "start_digest": self.start.digest}
 
     def matches_stored_prompts(self, stored_identity: Mapping[str, Any]) -> bool:
@@ -134,7 +134,7 @@ def check_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = No
     find_objective(config.raft)
     config = fit_answer_length(config)
     if not stored_identity:
-        config = ask_as_trained(config)
+        config = use_trained_prompt_format(config)
 
     prepared = prepare_run(config, stored_identity)
     assert prepared.first_prompt is not None

@@ -1,4 +1,4 @@
-"""Formats the tasks' references as model answers, for the SFT cycles at the start of a run."""
+"""Formats the tasks' references as model answers, for the SFT epochs at the start of a run."""
 
 from __future__ import annotations
 

@@ -40,7 +40,7 @@ def find_start(config: RaftConfig, demo: DemoFolder | None = None) -> StartPoint
     return resolve_start_point(find_model(name), find_model(base) if base else None)
 
 
-def ask_as_trained(config: RaftConfig) -> RaftConfig:
+def use_trained_prompt_format(config: RaftConfig) -> RaftConfig:
     """Give a new run the prompt format that its start model was trained with. A resumed run has stored it."""
     if not config.start_point or not config.prompts or config.start_point.startswith(paths.BUILTIN_PREFIX):
         return config
@@ -48,7 +48,7 @@ def ask_as_trained(config: RaftConfig) -> RaftConfig:
 
 
 def require_method(config: RaftConfig | SftConfig, start: StartPoint) -> None:
-    """Raise BadInput if the method cannot train this start point, or MissingTool if its package is missing."""
+    """Raise BadInput if the method cannot train this starting model, or MissingTool if its package is missing."""
     adapter = start.adapter_dir
     if adapter and config.method not in ADAPTER_METHODS:
         raise BadInput(

@@ -123,7 +123,7 @@ class RunFolder(OutputFolder):
         return new_entry
 
     def last_trained(self, cycle: int) -> int:
-        """Return the last cycle up to this one that trained and was not dropped. 0 means the start point."""
+        """Return the last cycle up to this one that trained and was not dropped. 0 means the starting model."""
         trained = (
             entry["cycle"] for entry in self.statistics["cycles"] if entry.get("trained") and not is_dropped(entry)
         )
@@ -134,7 +134,7 @@ class RunFolder(OutputFolder):
 
     @property
     def reference_cycles(self) -> dict[int, str]:
-        """The outcome of each SFT cycle (tried, kept or dropped), by number. These are the run's first cycles."""
+        """The outcome of each SFT epoch (tried, kept or dropped), by number. These are the run's first cycles."""
         return {entry["cycle"]: entry["references"] for entry in self.statistics["cycles"] if "references" in entry}
 
     @property
@@ -147,7 +147,7 @@ class RunFolder(OutputFolder):
 
     @property
     def raft_start(self) -> Checkpoint:
-        """The SFT checkpoint that RAFT starts from, or else the start point."""
+        """The SFT checkpoint that RAFT starts from, or else the starting model."""
         kept = [entry for entry in self.statistics["cycles"] if entry.get("references") == "kept"]
         return Checkpoint(kept[-1]["cycle"], kept[-1].get("kept_update")) if kept else Checkpoint(0)
 

@@ -81,7 +81,7 @@ class HeldOutFigures(TypedDict, total=False):
 class CycleEntry(HeldOutFigures, total=False):
     """One entry of `cycles` in raft_statistics.json. Each stage adds its keys when it ends.
 
-    Cycle 0 measures the start point, so it has only `cycle`, `eval`, `seconds`, `entropy` and `complete`, and `swap`
+    Cycle 0 measures the starting model, so it has only `cycle`, `eval`, `seconds`, `entropy` and `complete`, and `swap`
     where the run starts from an adapter. Rates leave out samples without a decided verdict (`unknown`, `infra_error`)
     and are None where nothing is left.
     """
@@ -94,7 +94,7 @@ class CycleEntry(HeldOutFigures, total=False):
     references: Literal["tried", "kept", "dropped"]
     """Present if the cycle trains on references instead of samples. `tried` lasts until RAFT begins."""
     kept_update: int
-    """In the last kept SFT cycle, the update that RAFT starts from, if that is not the cycle's end."""
+    """In the last kept SFT epoch, the update that RAFT starts from, if that is not the cycle's end."""
     is_removed: bool
     """The cycle's adapter was deleted to limit disk use, in a run without a fixed number of cycles."""
 
@@ -183,7 +183,7 @@ class CheckpointEntry(HeldOutFigures, total=False):
     """The mean score on the validation tasks; absent in a run that has none."""
     gain: float
     error: float
-    """The paired gain over the start point on those tasks, and its standard error."""
+    """The paired gain over the starting model on those tasks, and its standard error."""
     clear_loss: str
     """Describes the regression from the best earlier checkpoint, if that was significant."""
     is_closing: bool
@@ -270,7 +270,7 @@ class Statistics(TypedDict):
     seconds          see haloforge.progress.time_sheet
     """
     best_cycle: int | None
-    """0: the start point. None: nothing was trained."""
+    """0: the starting model. None: nothing was trained."""
     cycles: list[CycleEntry]
     checkpoints: list[CheckpointEntry]
     rollbacks: list[Rollback]

@@ -60,7 +60,7 @@ def upgrade_statistics(folder: Folder) -> None:
             if was_validated or is_selected:
                 statistics["checkpoints"].append(entry)
 
-    # If a deadline interrupted the start point's evaluation, it is validated when the run continues.
+    # If a deadline interrupted the starting model's evaluation, it is validated when the run continues.
     if not any(cycle.get("complete") for cycle in statistics["cycles"]):
         statistics["checkpoints"] = []
 

@@ -54,7 +54,7 @@ class Checkpoints:
     # ── when to validate ────────────────────────────────────────────────────────────────────────────────────────
 
     async def validate_start(self) -> None:
-        """Store the run's validation interval, and score the start point. Any validation may raise TimeIsUp."""
+        """Store the run's validation interval, and score the starting model. Any validation may raise TimeIsUp."""
         controlled_run = self.control_of.statistics["run"] if self.control_of else {}
         interval = controlled_run.get("interval") or choose_interval(len(self.tasks), self.config.in_flight)
         self.folder.statistics["run"].setdefault("interval", interval)
@@ -66,13 +66,13 @@ class Checkpoints:
             self.folder.save()
 
     async def validate_update(self, cycle: Cycle) -> None:
-        """Validate the update that was just trained, if due. A significant regression ends an SFT cycle early."""
+        """Validate the update that was just trained, if due. A significant regression ends an SFT epoch early."""
         has_just_trained = cycle.done and cycle.done[-1]["report"]
         if has_just_trained and not cycle.is_finished:
             await self._validate_mid_cycle(cycle, is_ending=False)
 
         samples = count_samples(self.folder.statistics, cycle.number, cycle.done)
-        if cycle.is_of_references and not self.control_of and self.find_clear_loss(samples):
+        if cycle.is_sft and not self.control_of and self.find_regression(samples):
             cycle.end_early()
 
     async def validate_cycle(self, number: int, is_ending: bool = False) -> None:
@@ -122,12 +122,12 @@ class Checkpoints:
         return is_validation_due(self.folder.statistics["run"]["interval"], self._list_validated_counts(), samples)
 
     def _list_validated_counts(self) -> list[int]:
-        # Leaves out the start point, and the checkpoints that were saved only because a command ended.
+        # Leaves out the starting model, and the checkpoints that were saved only because a command ended.
         return [entry["samples"] for entry in self._entries[1:] if not entry.get("is_closing")]
 
     # ── selection and rollback ──────────────────────────────────────────────────────────────────────────────────
 
-    def find_clear_loss(self, samples: int) -> str | None:
+    def find_regression(self, samples: int) -> str | None:
         """Describe the significant regression of the last scheduled checkpoint up to `samples`.
 
         Returns None if that checkpoint did not regress, or was rolled back.
@@ -138,9 +138,9 @@ class Checkpoints:
         latest = scheduled_entries[-1]
         return None if latest.get("is_abandoned") else latest.get("clear_loss")
 
-    def go_back(self, healthy_before: float = np.inf) -> Checkpoint:
+    def roll_back(self, healthy_before: float = np.inf) -> Checkpoint:
         """Roll back to the best checkpoint and return it. Call `store` to persist this."""
-        return self._lineage.go_back(healthy_before).checkpoint
+        return self._lineage.roll_back(healthy_before).checkpoint
 
     def store(self) -> None:
         """Record which checkpoints are abandoned or removed, link `final_model`, and delete unneeded weights."""
@@ -176,7 +176,7 @@ class Checkpoints:
             gain = estimate_gain(scores, lineage.start.scores, lineage.groups)
             entry |= {"gain": gain.mean, "error": gain.error}
 
-        regression = lineage.find_loss(look=len(self._list_validated_counts())) if is_due else None
+        regression = lineage.find_regression(look=len(self._list_validated_counts())) if is_due else None
         if regression:
             is_reward = has_reward_function(self.folder.statistics)
             distance = f"{-regression.mean:.3g}" if is_reward else f"{-100 * regression.mean:.0f} points"

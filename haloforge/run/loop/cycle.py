@@ -36,7 +36,7 @@ from haloforge.run.folders.run import (
 from haloforge.run.folders.statistics import REWARD, StageSeconds, UpdateEntry
 from haloforge.run.loop.diagnostics import warn_of_empty_updates, warn_of_unfinished_answers
 from haloforge.run.loop.monitor import Monitor
-from haloforge.run.loop.paused_answers import PausedAnswers
+from haloforge.run.loop.partial_rollouts import PartialRollouts
 from haloforge.run.loop.policy import DECIDED, SamplingPolicy, observe_answers
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.resuming import is_adapter_whole
@@ -70,7 +70,7 @@ class Cycle:
         self.number = policy.cycle
         self.plan = policy.updates
         self.staleness = policy.staleness
-        self.is_of_references = policy.is_of_references
+        self.is_sft = policy.is_sft
         self.number_in_stage = policy.number_in_stage
         self.initial_adapter = initial_adapter
         """The adapter that the cycle began with. None: the base model."""
@@ -86,7 +86,7 @@ class Cycle:
         # Load the samples that the earlier command left on disk.
         self.waiting = self._read_waiting()
         """The kept samples that have not been trained on yet."""
-        self.paused = PausedAnswers(folder.rows(self.number, "paused"), since=len(self.done) - self.staleness)
+        self.paused = PartialRollouts(folder.rows(self.number, "paused"), since=len(self.done) - self.staleness)
         finished = {id_ for entry in self.done for id_ in entry["prompts"]} - self.paused.list_prompts()
         self.rows = RolloutRows(*(folder.rows(self.number, name) for name in TRAINING_FILES), released=finished)
         self.reuse_first_samples(folder, FORECAST_FILES)
@@ -99,7 +99,7 @@ class Cycle:
 
     def _make_stage(self) -> Stage:
         name = "learn" if self._config.raft.update_size else "generate & verify"
-        if self.is_of_references:
+        if self.is_sft:
             name = "learn references"
 
         samples = sum(sum(update.counts.values()) for update in self.plan)
@@ -117,7 +117,7 @@ class Cycle:
         del self.plan[len(self.done) :]
 
     def list_continued(self, update: int) -> list[Sample]:
-        """List the paused answers that resume in this update: those paused `1 + staleness` updates earlier."""
+        """List the partial rollouts that resume in this update: those paused `1 + staleness` updates earlier."""
         return sorted(self.paused.of_update(update - 1 - self.staleness), key=lambda sample: sample.id)
 
     @contextmanager
@@ -181,8 +181,8 @@ class Cycle:
         self.stage = self._progress_stack.enter_context(self._monitor.progress.during(stage))
 
     def show_trained(self, share_of_update: float) -> None:
-        """In an SFT cycle, show the progress of training, because the references are verified almost at once."""
-        if self.is_of_references:
+        """In an SFT epoch, show the progress of training, because the references are verified almost at once."""
+        if self.is_sft:
             sizes = [*(len(update.counts) for update in self.plan), 0]  # after the last update, none is under way
             finished = len(self.done)
             self.stage.trained = sum(sizes[:finished]) + int(share_of_update * sizes[finished])
@@ -219,7 +219,7 @@ class Cycle:
         solved = [judged for judged in rollout.verified if judged.sample.id in good_ids]
         answers = (*self.paused.of_update(update.number), *(judged.sample for judged in rollout.verified))
         new_samples = [sample for sample in answers if sample.prompt_id in update.counts]
-        should_observe = self._config.raft.adaptive and not self.is_of_references
+        should_observe = self._config.raft.adaptive and not self.is_sft
 
         return {
             "update": update.number,
@@ -227,7 +227,7 @@ class Cycle:
             "openings": update.prefills,
             "solved": dict(Counter(judged.sample.prompt_id for judged in solved)),
             "rewards": metrics.list_prompt_rewards(rollout.verified, self._prompts, update.counts),
-            "reward_figures": {} if self.is_of_references else self._summarise_rewards(rollout),
+            "reward_figures": {} if self.is_sft else self._summarise_rewards(rollout),
             "kept": len(selection.kept),
             "kept_distinct": len({(judged.sample.prompt_id, judged.result.code) for judged in selection.kept}),
             "left_out": dict(selection.left_out.most_common()),
@@ -305,7 +305,7 @@ class Cycle:
         entry["kept_distinct"] = sum(update["kept_distinct"] for update in self.done)
         entry["left_out"] = dict(left_out.most_common())
         entry["selection"] = self._config.raft.selection
-        if self.is_of_references:  # these rates would say nothing of the model
+        if self.is_sft:  # these rates would say nothing of the model
             entry |= {"pass_rate": None, "compile_rate": None, "outcomes": {}, "selection": "references"}
 
         self._folder.save()
@@ -316,7 +316,7 @@ class Cycle:
         rates = f"pass rate {format_share(entry['pass_rate'])}, compile rate {format_share(entry['compile_rate'])}"
         if entry["criterion"] == REWARD:
             rates = f"mean reward {format_share(entry['mean_reward'])}"
-        if not self.is_of_references:
+        if not self.is_sft:
             seconds = entry["seconds"]["generate_and_verify"]
             log.info("cycle %d: %d samples in %.1f s, %s", self.number, entry["samples"], seconds, rates)
 
@@ -333,7 +333,7 @@ class Cycle:
 
         reasons = skip_reasons.join_skip_reasons(entry, self._config.model_dump()) or "none"
         if kept:
-            total_text = f"{entry['samples']} {'references' if self.is_of_references else 'samples'}"
+            total_text = f"{entry['samples']} {'references' if self.is_sft else 'samples'}"
             log.info("cycle %d: training on %d of %s; left out: %s", self.number, kept, total_text, reasons)
         else:
             log.warning(
@@ -382,8 +382,8 @@ class Cycle:
         self._kept_file.open(keep_while=lambda _: next(row_numbers) < kept_count)
 
     def reuse_first_samples(self, folder: RunFolder, files: RolloutFiles) -> None:
-        """Reuse samples of the same start point from other files (a forecast's or another run's) in update 1."""
-        if self.number > 1 or self.done or self.is_of_references:
+        """Reuse samples of the same starting model from other files (a forecast's or another run's) in update 1."""
+        if self.number > 1 or self.done or self.is_sft:
             return
 
         # Skip answers beyond the update's token budget: they would have paused, and resumed under newer weights.

@@ -54,7 +54,7 @@ class Candidate:
 
 
 class _Average(NamedTuple):
-    """A checkpoint's scores smoothed with its neighbours', and their gain over the start point."""
+    """A checkpoint's scores smoothed with its neighbours', and their gain over the starting model."""
 
     scores: Scores
     gain: Gain
@@ -62,7 +62,7 @@ class _Average(NamedTuple):
 
 @dataclass
 class Lineage:
-    """The start point, and the checkpoints from which the newest weights descend."""
+    """The starting model, and the checkpoints from which the newest weights descend."""
 
     start: Candidate
     groups: Groups
@@ -71,7 +71,7 @@ class Lineage:
     _differences: dict[frozenset[Candidate], bool] = field(default_factory=dict)
 
     @property
-    def steering(self) -> list[Candidate]:
+    def scheduled(self) -> list[Candidate]:
         """The regularly scheduled checkpoints. Only these influence training."""
         return [candidate for candidate in self.trained if not candidate.is_closing]
 
@@ -80,7 +80,7 @@ class Lineage:
         self.trained.append(new)
 
         # The averages of the newest checkpoints still change, as neighbours arrive.
-        needed = [new, self._find_leader(self.steering), *self.steering[-NEIGHBOURS:]]
+        needed = [new, self._find_leader(self.scheduled), *self.scheduled[-NEIGHBOURS:]]
         selected = self.select()
         if selected.is_closing:
             needed.append(selected)
@@ -91,30 +91,30 @@ class Lineage:
         """Return the checkpoint that becomes `final_model`."""
         return self._find_best(self.trained)
 
-    def find_loss(self, look: int) -> Gain | None:
+    def find_regression(self, look: int) -> Gain | None:
         """Return the newest checkpoint's regression from the best earlier one, if it is significant.
 
         Args:
             look: the number of this validation in the run, from 1.
         """
-        *earlier, newest = self.steering
+        *earlier, newest = self.scheduled
         # The best checkpoint's raw scores are biased upwards by its selection, so compare with its smoothed scores.
         best = self._find_best(earlier)
         gain = estimate_gain(newest.scores, self._average(best, earlier).scores, self.groups)
-        return gain if gain.is_clear_loss(look) else None
+        return gain if gain.is_regression(look) else None
 
-    def go_back(self, before: float = np.inf) -> Candidate:
+    def roll_back(self, before: float = np.inf) -> Candidate:
         """Roll back: abandon all checkpoints after the best one, and return the best.
 
         Args:
             before: only checkpoints with fewer samples than this can be trusted.
         """
-        best = self._find_best([candidate for candidate in self.steering if candidate.samples < before])
+        best = self._find_best([candidate for candidate in self.scheduled if candidate.samples < before])
         self.trained = [candidate for candidate in self.trained if candidate.samples <= best.samples]
         return best
 
     def _find_best(self, candidates: Sequence[Candidate]) -> Candidate:
-        """Return the leader if its gain is promising, and otherwise the start point."""
+        """Return the leader if its gain is promising, and otherwise the starting model."""
         leader = self._find_leader(candidates)
         return leader if self._average(leader, candidates).gain.is_promising else self.start
 

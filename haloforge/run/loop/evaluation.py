@@ -1,6 +1,6 @@
 """The `evaluate` stage: measures models on the held-out sets for the report. No decision uses these results.
 
-The start point and the selected checkpoint are always measured. The ends of cycles are measured for the per-cycle
+The starting model and the selected checkpoint are always measured. The ends of cycles are measured for the per-cycle
 table.
 """
 
@@ -54,10 +54,10 @@ class Evaluator:
     folder: RunFolder
     monitor: Monitor
     same_start: RunFolder | None
-    """Another run, whose samples of the start point are reused."""
+    """Another run, whose samples of the starting model are reused."""
 
     async def complete_cycle(self, number: int) -> None:
-        """Evaluate a cycle's model if due, and mark the cycle as complete. Cycle 0 is the start point.
+        """Evaluate a cycle's model if due, and mark the cycle as complete. Cycle 0 is the starting model.
 
         Raises:
             TimeIsUp: the deadline has ended the measurement, which a resumed run then finishes.
@@ -88,7 +88,7 @@ class Evaluator:
         seconds = measured[-1]["seconds"]["evaluate"]
         if measured[-1]["cycle"]:
             return seconds
-        # The start point may have been given more requests than a trained model gets.
+        # The starting model may have been given more requests than a trained model gets.
         return seconds * self._count_requests(cycle=1) / max(1, self._count_requests(cycle=0))
 
     def list_temperatures(self, cycle: int) -> list[float]:
@@ -171,7 +171,7 @@ class Evaluator:
         return sum(1 for _ in self._make_requests(cycle))
 
     def _make_requests(self, cycle: int) -> Iterator[SampleRequest]:
-        """Yield each prompt's greedy and sampled requests, and for the start point one with the few-shot context."""
+        """Yield each prompt's greedy and sampled requests, and for the starting model one with the few-shot context."""
         prompts = self.collect_held_out()
         temperatures = self.list_temperatures(cycle)
 

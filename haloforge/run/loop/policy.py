@@ -122,7 +122,7 @@ class SamplingPolicy:
         self.cycle = cycle
         self.staleness = staleness
         self.number_in_stage = prompts.count_in_stage(cycle)
-        self.is_of_references = cycle in folder.reference_cycles
+        self.is_sft = cycle in folder.reference_cycles
         self._is_from_adapter = is_from_adapter
         self._follows_references = folder.has_kept_references
         self._has_advantages = prompts.objective.has_advantages
@@ -140,12 +140,12 @@ class SamplingPolicy:
         for row in self.history:
             self._decide(row)
 
-    def count_undos(self) -> int:
+    def count_rollbacks(self) -> int:
         return sum("undone" in row for row in self.history)
 
     def plan(self, number: int) -> Update:
         """Return update `number`, with the decisions that follow from the updates trained before it is sampled."""
-        if self.is_of_references:
+        if self.is_sft:
             return self.updates[number - 1]
 
         # Sampling runs ahead, so it has not seen the last `staleness` updates.
@@ -168,7 +168,7 @@ class SamplingPolicy:
 
     def observe(self, update: UpdateEntry, is_new: bool) -> None:
         """Add a finished update to the history. If it is new, log the decisions that it changes."""
-        if self.is_of_references:
+        if self.is_sft:
             return
 
         update = self._followed.get(update["update"], update)
@@ -181,7 +181,7 @@ class SamplingPolicy:
         """Whether the next update trains at `training.refining_rate`."""
         config = self._config
         training = self._config.training
-        if self.is_of_references:
+        if self.is_sft:
             return False
         if self._follows_references or self._has_advantages:
             return True

@@ -2,9 +2,9 @@
 
 References can teach far more than a model's own answers, or do harm, and only validation tells which. So SFT gets up to
 three cycles, and a significant regression ends it at once. RAFT then starts from the best checkpoint, which may be the
-start point.
+starting model.
 
-An SFT cycle works like any other, with the references as its samples. They too must pass their tests.
+An SFT epoch works like any other, with the references as its samples. They too must pass their tests.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class ReferenceStage:
         """Decide whether a new cycle is SFT, and end the SFT stage if it is not. RAFT starts with a new optimizer."""
         folder = self.folder
         if not folder.has_begun(cycle) and cycle not in folder.reference_cycles:
-            if self._is_on_references(cycle):
+            if self._is_sft_epoch(cycle):
                 folder.cycle(cycle)["references"] = "tried"
                 folder.statistics["run"].setdefault("bare_references", cycle == 1 and self._answers_bare())
                 folder.save()
@@ -51,7 +51,7 @@ class ReferenceStage:
         if cycle not in folder.reference_cycles:
             folder.remove_training_states(folder.reference_cycles)
 
-    def _is_on_references(self, cycle: int) -> bool:
+    def _is_sft_epoch(self, cycle: int) -> bool:
         folder = self.folder
         if self.control_of:
             return cycle in self.control_of.reference_cycles
@@ -68,8 +68,8 @@ class ReferenceStage:
 
         is_running = folder.reference_cycles.get(cycle - 1) in ("tried", "kept") and folder.cycle(cycle - 1)["trained"]
         is_last = cycle == folder.statistics["run"]["num_cycles"]
-        has_lost = self.checkpoints.find_clear_loss(count_samples(folder.statistics, cycle - 1))
-        return is_running and cycle <= MAX_CYCLES and not is_last and not has_lost
+        has_regressed = self.checkpoints.find_regression(count_samples(folder.statistics, cycle - 1))
+        return is_running and cycle <= MAX_CYCLES and not is_last and not has_regressed
 
     def _find_obstacle(self, references: References) -> str | None:
         """Return the reason for skipping SFT on the references, or None if there is none."""
@@ -103,8 +103,8 @@ class ReferenceStage:
         return list(verdicts.read())
 
     def _choose_raft_start(self) -> None:
-        """Roll back to the best checkpoint, and mark the SFT cycles after it as dropped."""
-        best = self.control_of.raft_start if self.control_of else self.checkpoints.go_back()
+        """Roll back to the best checkpoint, and mark the SFT epochs after it as dropped."""
+        best = self.control_of.raft_start if self.control_of else self.checkpoints.roll_back()
         for number in self.folder.reference_cycles:
             self.folder.cycle(number)["references"] = "kept" if number <= best.cycle else "dropped"
         if best.update:

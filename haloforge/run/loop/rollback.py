@@ -28,7 +28,7 @@ class RollbackGuard:
         Raises:
             RunStopped: the rewards have collapsed, and no rollback is left.
         """
-        if self.is_control or cycle.is_of_references:
+        if self.is_control or cycle.is_sft:
             return None
 
         # A rollback is stored before it is carried out, so a run that was interrupted in between finds it here.
@@ -36,30 +36,30 @@ class RollbackGuard:
             if (stored["cycle"], stored["update"]) == (cycle.number, entry["update"]):
                 return stored
 
-        may_roll_back = cycle.policy.count_undos() < self.config.raft.max_undos
+        may_roll_back = cycle.policy.count_rollbacks() < self.config.raft.max_undos
         samples = count_samples(self.folder.statistics, cycle.number, cycle.done)
         updates = [*self._list_comparable_updates(cycle), entry]
         collapse = find_collapse([update["rewards"] for update in updates]) if entry["rewards"] else None
         if collapse is None:
-            reason = self.checkpoints.find_clear_loss(samples)
-            return self._go_back(cycle, entry, reason, samples) if reason and may_roll_back else None
+            reason = self.checkpoints.find_regression(samples)
+            return self._roll_back(cycle, entry, reason, samples) if reason and may_roll_back else None
 
         # The harm was done before the first bad samples were drawn, so distrust the checkpoints since then.
         suspect_updates = updates[-collapse.updates - cycle.staleness : -1]
         healthy_before = samples - sum(sum(update["prompts"].values()) for update in suspect_updates)
         if may_roll_back:
-            return self._go_back(cycle, entry, self._describe(collapse), healthy_before)
+            return self._roll_back(cycle, entry, self._describe(collapse), healthy_before)
 
         # No rollback is left: keep the best healthy checkpoint, and stop.
-        self.checkpoints.go_back(healthy_before)
+        self.checkpoints.roll_back(healthy_before)
         self.checkpoints.store()
         raise RunStopped(
             f"the training has broken the model: in update {entry['update']} of cycle {cycle.number}, "
             f"{self._describe(collapse)}; lower training.learning_rate. {self.checkpoints.describe_selected()}"
         )
 
-    def _go_back(self, cycle: Cycle, entry: UpdateEntry, reason: str, healthy_before: int) -> Rollback:
-        best = self.checkpoints.go_back(healthy_before)
+    def _roll_back(self, cycle: Cycle, entry: UpdateEntry, reason: str, healthy_before: int) -> Rollback:
+        best = self.checkpoints.roll_back(healthy_before)
         rollback: Rollback = {
             "cycle": cycle.number,
             "update": entry["update"],

@@ -141,7 +141,7 @@ class RaftRun:
 
     @cached_property
     def _same_start(self) -> RunFolder | None:
-        """In a control run, the real run's folder, if it sampled the same start point with the same settings."""
+        """In a control run, the real run's folder, if it sampled the same starting model with the same settings."""
         other = self._followed
         if other is None:
             return None

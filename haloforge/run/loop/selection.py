@@ -23,7 +23,7 @@ def select_samples(
 ) -> Selection:
     raft = config.raft
     seed = derive_seed(config.seed, "select", update.cycle)
-    if update.is_of_references:
+    if update.is_sft:
         return select_best(verified, prompts, RaftBlock(), seed)
 
     too_easy = find_always_solved(verified, prompts, update) if update.exploration_scale else set()

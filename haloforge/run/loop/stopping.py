@@ -142,7 +142,7 @@ def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> 
 
 
 def stop_if_nothing_kept(folder: RunFolder, config: RaftConfig) -> None:
-    """Raise RunStopped, with the reasons, if the last two cycles kept no sample and no SFT cycle was kept."""
+    """Raise RunStopped, with the reasons, if the last two cycles kept no sample and no SFT epoch was kept."""
     cycle = _count_complete_cycles(folder)
     if folder.has_kept_references or folder.is_mid_cycle or not _has_kept_nothing(folder, cycle):
         return

@@ -88,7 +88,7 @@ class Training:
 
         replay = self._choose_replay(len(cycle.waiting), derive_seed(self.config.seed, "replay", cycle.number, number))
         deadline = self.deadline if self.config.raft.update_size else None
-        keeps_gpu = cycle.is_of_references  # the next update samples nothing
+        keeps_gpu = cycle.is_sft  # the next update samples nothing
 
         async with keep_deadline(deadline), self.weights.training_step(cycle.number, is_last, keeps_gpu):
             start_time = time.monotonic()
@@ -111,7 +111,7 @@ class Training:
             best.moment,
         )
 
-        left_out = dict(Counter(entry["left_out"]) + Counter({skip_reasons.UNDONE: entry["kept"]}))
+        left_out = dict(Counter(entry["left_out"]) + Counter({skip_reasons.ROLLED_BACK: entry["kept"]}))
         return entry | {
             "undone": rollback["reason"],
             "report": _read_report(into),
@@ -126,7 +126,7 @@ class Training:
 
     def _choose_learning_rate(self, cycle: Cycle) -> float:
         rate = compute_learning_rate(self.config, cycle.number_in_stage, cycle.policy.has_refining_rate())
-        return rate / 2 ** cycle.policy.count_undos()
+        return rate / 2 ** cycle.policy.count_rollbacks()
 
     def _choose_replay(self, kept: int, seed: int) -> list[TrainingExample]:
         """Draw answers to replay. Their number is rounded at random, so that small updates get their share too."""
@@ -142,7 +142,7 @@ class Training:
         earlier_steps = sum(earlier_entry["report"]["optimizer_steps"] for earlier_entry in cycle.trained)
 
         if raft.update_size:
-            min_steps = recipe.MIN_REFERENCE_STEPS if cycle.is_of_references else 0
+            min_steps = recipe.MIN_REFERENCE_STEPS if cycle.is_sft else 0
             part = CyclePart(number=len(cycle.trained) + 1, count=len(cycle.plan), min_steps=min_steps)
             seed = derive_seed(self.config.seed, "train", cycle.number, update)
         else:
@@ -161,7 +161,7 @@ class Training:
             cycle.show_log_rows([renumber(row)])
 
         if raft.restart_each_cycle:
-            raft_start = self.weights.get_delivered(cycle.number - cycle.number_in_stage)
+            raft_start = self.weights.get_model_after(cycle.number - cycle.number_in_stage)
             await self.trainer.restore(raft_start, None)
 
         try:
@@ -210,7 +210,9 @@ class Training:
             return
 
         # Nothing was trained, so the cycle ends with the model that it began with.
-        previous_adapter = self.weights.get_delivered(cycle.number) if self.folder.last_trained(cycle.number) else None
+        previous_adapter = (
+            self.weights.get_model_after(cycle.number) if self.folder.last_trained(cycle.number) else None
+        )
         if previous_adapter:
             cycle.write_adapter(previous_adapter, final)
         else:
@@ -224,7 +226,7 @@ class Training:
         report.setdefault("updates", int(report["trained"]))
         entry.update(cast(CycleEntry, {name: report[name] for name in REPORTED_KEYS if name in report}))
 
-        # The start point's entropy is first measured at the beginning of the first training.
+        # The starting model's entropy is first measured at the beginning of the first training.
         if "entropy_before" in report and "entropy" not in self.folder.cycle(0):
             self.folder.cycle(0)["entropy"] = report["entropy_before"]
             self.monitor.progress.cycle(self.folder.cycle(0))

@@ -58,7 +58,7 @@ class Update:
     """The text that the answers begin with, by prompt id."""
     control_count: int | None
     """In a control run, the number of samples that the real run kept in this update."""
-    is_of_references: bool = False
+    is_sft: bool = False
     """Whether the references take the place of samples."""
     exploration_scale: float | None = None
     """The factor on the adapter that generates the samples. None: this update does not explore."""
@@ -174,7 +174,7 @@ def plan_updates(
             counts=group,
             prefills={id_: prefills[id_] for id_ in group if prefills.get(id_)},
             control_count=plan.kept_counts[number - 1] if plan.kept_counts else None,
-            is_of_references=cycle in prompts.folder.reference_cycles,
+            is_sft=cycle in prompts.folder.reference_cycles,
         )
         for number, group in enumerate(plan.groups, 1)
     ]
@@ -190,15 +190,15 @@ class _CyclePlan(NamedTuple):
 
 def _divide_cycle(prompts: TrainingPrompts, cycle: int, outcomes: Mapping[str, PromptOutcome]) -> list[dict[str, int]]:
     raft = prompts.config.raft
-    is_of_references = cycle in prompts.folder.reference_cycles
+    is_sft = cycle in prompts.folder.reference_cycles
     ids = prompts.shuffle(cycle) if raft.update_size else prompts.choose(cycle)
-    samples = 1 if is_of_references else raft.samples_per_prompt
+    samples = 1 if is_sft else raft.samples_per_prompt
     counts = allocate_samples(ids, samples, outcomes if raft.dynamic_sampling else {}, cycle)
     if not raft.update_size:
         return [counts]
 
     samples_per_update = raft.update_size * raft.samples_per_prompt
-    if is_of_references:
+    if is_sft:
         return _split_references(counts, samples_per_update, prompts.folder.read_updates([cycle]))
     return split_evenly(counts, samples_per_update)
 
@@ -222,7 +222,7 @@ def _follow_run(prompts: TrainingPrompts, cycle: int, control_of: Path, own_grou
 
 
 def _split_references(counts: Mapping[str, int], size: int, done: Sequence[UpdateEntry]) -> list[dict[str, int]]:
-    """Split an SFT cycle into updates. Finished updates that an earlier release split differently are kept."""
+    """Split an SFT epoch into updates. Finished updates that an earlier release split differently are kept."""
     size = min(size, MAX_UPDATE_REFERENCES)
     groups = split_evenly(counts, size)
     finished = [update["prompts"] for update in done]

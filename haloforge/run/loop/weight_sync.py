@@ -94,7 +94,7 @@ class WeightSync:
     _final_scores: _TrainerScores | None = None
     """Taken in the turn of a cycle's last update, for the check that follows it."""
 
-    def get_delivered(self, cycle: int) -> Path | None:
+    def get_model_after(self, cycle: int) -> Path | None:
         """Return the run's model after this cycle. Before any training it is the start adapter, if there is one."""
         trained = self.folder.last_trained(cycle)
         raft_start = self.folder.raft_start
@@ -107,7 +107,7 @@ class WeightSync:
     def get_adapter(self, cycle: int) -> Path | None:
         """Return the weights from which training and sampling continue after this cycle."""
         state = self.folder.training_state(self.folder.last_trained(cycle))
-        return state if state.exists() else self.get_delivered(cycle)
+        return state if state.exists() else self.get_model_after(cycle)
 
     @asynccontextmanager
     async def trainers_turn(self, keeps_gpu: bool = False) -> AsyncIterator[None]:
@@ -170,7 +170,7 @@ class WeightSync:
     def pin_checkpoint(self, checkpoint: Checkpoint) -> AbstractAsyncContextManager[None]:
         """Like `pin`, for a checkpoint. A cycle that has not trained ends with the model that it began with."""
         has_own_weights = checkpoint.update or self.folder.cycle(checkpoint.cycle).get("trained")
-        adapter = self.locate(checkpoint) if has_own_weights else self.get_delivered(checkpoint.cycle)
+        adapter = self.locate(checkpoint) if has_own_weights else self.get_model_after(checkpoint.cycle)
         return self.pin(adapter, checkpoint.cycle)
 
     async def _load(self, adapter: Path, cycle: int) -> None:

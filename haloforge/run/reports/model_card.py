@@ -12,7 +12,8 @@ from haloforge.engine.settings import VLLM_RANKS
 from haloforge.model import hub
 from haloforge.model.checkpoint import read_adapter_config
 from haloforge.run.folders.statistics import Checkpoint, Statistics, get_best, has_reward_function
-from haloforge.run.reports.report import describe_references, format_test_rates, markdown, name_best
+from haloforge.run.reports.report import describe_references, format_test_rates, name_best
+from haloforge.run.reports.tables import markdown
 from haloforge.trainer.merging import list_tokenizer_files
 
 

@@ -20,7 +20,7 @@ CUT_OFF_IN_THOUGHT = "cut_off_in_thought"
 RIGHT_BUT_CUT_OFF = "right_but_cut_off"
 OVERLONG = "overlong"
 REPETITIVE = "repetitive"
-UNDONE = "undone"
+ROLLED_BACK = "undone"
 ONLY_CHECKED = "only_checked"
 LOW_REWARD = "low_reward"
 NOT_ABOVE_MEAN = "not_above_mean"
@@ -53,7 +53,7 @@ SKIP_REASONS = {
     REPETITIVE: SkipReason(
         "ended because the answer repeated itself", "if correct answers do that, turn off", "generation.stop_repetition"
     ),
-    UNDONE: SkipReason("discarded by a rollback"),
+    ROLLED_BACK: SkipReason("discarded by a rollback"),
     r.NO_CODE: SkipReason("no program in the answer", "ask for one in the prompt, and name its language"),
     r.COMPILE_ERROR: SkipReason("compile error"),
     r.WRONG_ANSWER: SkipReason("wrong output"),

@@ -3,7 +3,7 @@
 A run asks three questions of it, each with a threshold on `Gain.z`:
 
     is a checkpoint worth selecting?        `is_promising`, on validation tasks: lenient
-    has training clearly done harm?         `is_clear_loss`, on validation tasks: strict
+    has the model regressed?                `is_regression`, on validation tasks: strict
     may the report say "Better"?            `is_significant`, on test tasks: 95%
 """
 
@@ -58,7 +58,7 @@ class Gain:
     def is_significant(self) -> bool:
         return self.p_value < CHANCE_LEVEL
 
-    def is_clear_loss(self, look: int) -> bool:
+    def is_regression(self, look: int) -> bool:
         """Whether this is a significant regression, corrected for being the run's `look`-th test."""
         return self.z < _NORMAL.inv_cdf(FALSE_ALARM_RATE / look)
 

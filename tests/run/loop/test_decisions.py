@@ -53,17 +53,17 @@ def test_the_best_average_is_selected_if_it_promises_a_gain(solved, selected):
 
 def test_going_back_abandons_what_came_after_the_best():
     lineage = grow(50, 60, 80, 40)
-    assert lineage.find_loss(look=3).mean == pytest.approx(-0.4)
-    assert lineage.go_back().checkpoint.cycle == 2
+    assert lineage.find_regression(look=3).mean == pytest.approx(-0.4)
+    assert lineage.roll_back().checkpoint.cycle == 2
     assert [candidate.samples for candidate in lineage.trained] == [1, 2]
-    assert grow(50, 60, 80, 77).find_loss(look=3) is None
+    assert grow(50, 60, 80, 77).find_regression(look=3) is None
 
 
 def test_a_closing_checkpoint_can_be_delivered_but_does_not_steer():
     lineage = grow(50, 60, 90, 60, closing={2})
     assert lineage.select().checkpoint.cycle == 2
-    assert lineage.find_loss(look=2) is None
-    assert lineage.go_back().checkpoint.cycle == 3
+    assert lineage.find_regression(look=2) is None
+    assert lineage.roll_back().checkpoint.cycle == 3
 
 
 def test_few_checkpoints_keep_their_weights_however_many_there_are():

@@ -47,7 +47,7 @@ def test_references_get_three_cycles_unless_they_clearly_lose_and_the_best_is_ke
     assert said == ("kept" in kinds)
 
 
-def test_a_clear_loss_ends_sft_within_its_cycle_and_raft_starts_from_the_checkpoint_before(tmp_path):
+def test_a_regression_ends_sft_within_its_cycle_and_raft_starts_from_the_checkpoint_before(tmp_path):
     run = make(tmp_path, (0.1, 0.6, 0.6, 0.6), interval=320)
     answer = run.generator.answer
 
@@ -125,7 +125,7 @@ def test_a_named_validation_set_is_answered_once_and_left_out_of_the_last_lines(
     assert rates == [(rate, rate) for rate in (0.1, 0.6, 0.3)]
     greedy = [request for request in run.generator.requests if not request.temperature]
     assert sum(request.prompt.id in run.validation for request in greedy) == 3 * len(run.validation)
-    assert read_ending(tmp_path).startswith("Better: 60% of 25 held-out tasks are solved after cycle 1, 12% at")
+    assert read_ending(tmp_path).startswith("Better: 60% of 25 held-out tasks are solved after cycle 1, 12% before")
 
 
 def test_a_run_that_selects_the_start_point_says_so_first(tmp_path):

@@ -8,7 +8,7 @@ import pytest
 from haloforge.core.records import REWARD_KIND
 from haloforge.run.loop.collapse import find_collapse
 from haloforge.run.reports.overview import format_rates
-from haloforge.run.reports.report import markdown
+from haloforge.run.reports.tables import markdown
 from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, results, validate_on
 from tests.support.fakes import CutOff, FakeTrainer, FakeVerifier, prompt
 

@@ -13,7 +13,8 @@ from haloforge.core.errors import LossNotFinite
 from haloforge.run.folders.statistics import CycleEntry, UpdateEntry
 from haloforge.run.loop.forecast import forecast
 from haloforge.run.loop.update_planning import decide_update_size
-from haloforge.run.reports.report import compare_with_control, markdown
+from haloforge.run.reports.report import compare_with_control
+from haloforge.run.reports.tables import markdown
 from tests.support.fake_runs import TRAINED, Following, make_run, make_small, play, read_updates, results
 from tests.support.fakes import CutOff, FakeTrainer, FakeVerifier, prompt
 

@@ -7,7 +7,7 @@ from rich.cells import cell_len
 
 from haloforge.progress.terminal import show
 from haloforge.progress.time_sheet import PARTS
-from haloforge.run.reports import report
+from haloforge.run.reports.tables import build_time_table, format_details, markdown
 
 
 def make_statistics(sets):
@@ -30,7 +30,7 @@ def make_statistics(sets):
 
 
 def print_tables(statistics, capsys):
-    show(*(part for part in report.format_details(statistics) if not isinstance(part, str)))
+    show(*(part for part in format_details(statistics) if not isinstance(part, str)))
     return capsys.readouterr().out
 
 
@@ -55,7 +55,7 @@ def test_held_out_sets_that_fit_share_a_table_and_their_names_are_no_markup(caps
 
 
 def test_the_time_that_no_part_accounts_for_is_other(capsys):
-    show(report.build_time_table({"start": 1.0, "proofs": 2.0, "wait": 3.0, "stop": 0.01, "wall_clock": 10.0}))
+    show(build_time_table({"start": 1.0, "proofs": 2.0, "wait": 3.0, "stop": 0.01, "wall_clock": 10.0}))
     rows = [" ".join(line.split()) for line in capsys.readouterr().out.splitlines() if "%" in line]
     assert rows == [
         *("start 1.0 10%", "wait for verdicts 3.0 30%", "sync checks 2.0 20%"),
@@ -64,8 +64,6 @@ def test_the_time_that_no_part_accounts_for_is_other(capsys):
 
 
 def test_the_markdown_table_has_every_column():
-    titles, _, first, _ = (
-        line.strip("| ").split(" | ") for line in report.markdown(make_statistics(["a"])).split("\n")
-    )
+    titles, _, first, _ = (line.strip("| ").split(" | ") for line in markdown(make_statistics(["a"])).split("\n"))
     row = dict(zip(titles, first, strict=True))
     assert (row["cycle"], row["kept"], row["a pass@1"], row["sync s"]) == ("1", "1000000", "0.150 ±0.034", "123456.7")

@@ -45,4 +45,4 @@ def test_tasks_without_a_verdict_count_on_neither_side():
 
 def test_a_loss_must_be_clearer_the_more_often_the_run_has_looked():
     loss = estimate([-1] * 12 + [1] * 2)
-    assert (loss.is_clear_loss(look=1), loss.is_clear_loss(look=20)) == (True, False)
+    assert (loss.is_regression(look=1), loss.is_regression(look=20)) == (True, False)

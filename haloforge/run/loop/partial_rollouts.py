@@ -9,7 +9,7 @@ from haloforge.core.records import Sample
 from haloforge.run.folders.run import make_sample_row, parse_sample_row
 
 
-class PausedAnswers:
+class PartialRollouts:
     """The answers that used up the token budget of update `since` or later. They are stored in cycle_N_paused.jsonl.
 
     Waiting for an update's longest answers would leave the engine nearly idle. So they pause, and resume with a later

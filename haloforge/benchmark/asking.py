@@ -42,7 +42,7 @@ class Asker:
     """False for a base model, which continues a text."""
     infill_route: str | None
     """The endpoint for fill-in-the-middle tasks. None: they are sent like other tasks."""
-    is_generous: bool = False
+    uses_chat_limit: bool = False
     """Whether chat replies are limited by CHAT_TOKENS. A reply truncated at that limit is then not verified."""
 
     async def ask(self, request: SampleRequest) -> Reply:
@@ -61,11 +61,11 @@ class Asker:
         sampling = self._describe_sampling(request, tuple(generation.stop))
         if variables := self.config.model.chat_template_kwargs:
             sampling["chat_template_kwargs"] = variables
-        limit = CHAT_TOKENS if self.is_generous else request.max_new_tokens
+        limit = CHAT_TOKENS if self.uses_chat_limit else request.max_new_tokens
         reply = await self.client.chat(messages, max_tokens=limit, **sampling)
 
         # A truncated reply may be untagged reasoning, whose code drafts must not count as the answer.
-        if reply.lacks == CUT_OFF and self.is_generous:
+        if reply.lacks == CUT_OFF and self.uses_chat_limit:
             reply = replace(reply, text="", thought=reply.thought + reply.text)
         if reply.lacks is None and not remove_thoughts(reply.text).strip():
             return replace(reply, lacks=EMPTY)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -66,8 +65,8 @@ class ResultDifference:
         if by_greedy:
             gain = len(self.won) - len(self.lost) if self.reward_gain is None else self.reward_gain
             return gain > 0 and self.p_value < CHANCE_LEVEL
-        # The last condition requires enough tasks that winning all of them would be significant.
-        return self.interval is not None and self.interval[0] > 0 and mcnemar(self.tasks, 0) < CHANCE_LEVEL
+        has_enough_tasks = mcnemar(self.tasks, 0) < CHANCE_LEVEL  # winning all of them would be significant
+        return has_enough_tasks and self.interval is not None and self.interval[0] > 0
 
 
 def have_same_tests(*problems: Mapping[str, Any]) -> bool:
@@ -78,11 +77,14 @@ def have_same_tests(*problems: Mapping[str, Any]) -> bool:
 def bootstrap(differences: Sequence[float], families: Sequence[str] = ()) -> tuple[float, float]:
     """Return the 95% bootstrap interval of the mean. The tasks of one family are resampled together."""
     group_numbers: dict[object, int] = {}
-    groups = [group_numbers.setdefault(family, len(group_numbers)) for family in families or range(len(differences))]
+    labels = families or range(len(differences))
+    groups = [group_numbers.setdefault(label, len(group_numbers)) for label in labels]
     sums = np.bincount(groups, differences)
     sizes = np.bincount(groups)
+
     resampled = np.random.default_rng(0).integers(0, len(sums), (BOOTSTRAP_DRAWS, len(sums)))
-    low, high = np.percentile(sums[resampled].sum(axis=1) / sizes[resampled].sum(axis=1), [2.5, 97.5])
+    means = sums[resampled].sum(axis=1) / sizes[resampled].sum(axis=1)
+    low, high = np.percentile(means, [2.5, 97.5])
     return float(low), float(high)
 
 
@@ -94,29 +96,38 @@ def compare_results(first: Result, second: Result) -> ResultDifference | None:
     if not common_ids:
         return None
 
+    # Greedy answers: a family counts once, as won or lost by majority.
+    family = get_families(first)
     greedy_ids = [id_ for id_ in common_ids if old[id_]["greedy"] is not None and new[id_]["greedy"] is not None]
     won = tuple(id_ for id_ in greedy_ids if new[id_]["greedy"] > old[id_]["greedy"])
     lost = tuple(id_ for id_ in greedy_ids if new[id_]["greedy"] < old[id_]["greedy"])
+    wins = Counter(family[id_] for id_ in won)
+    losses = Counter(family[id_] for id_ in lost)
 
+    # Samples: the mean change of the tasks' pass rates.
     sampled = [id_ for id_ in common_ids if old[id_]["samples"] and new[id_]["samples"]]
     differences = [_rate(new[id_]) - _rate(old[id_]) for id_ in sampled]
-    family = get_families(first)
-    wins, losses = (Counter(family[id_] for id_ in ids) for ids in (won, lost))
+    mean_difference = fmean(differences) if differences else None
+    interval = None
+    if len(differences) > 1:
+        interval = bootstrap(differences, families=[family[id_] for id_ in sampled])
+
     difference = ResultDifference(
         tasks=len(common_ids),
         won=won,
         lost=lost,
         p_value=mcnemar(len(wins - losses), len(losses - wins)),
         won_cut_off=sum(old[id_]["greedy_cut_off"] for id_ in won),
-        pass_at_1=math.fsum(differences) / len(differences) if differences else None,
-        interval=bootstrap(differences, families=[family[id_] for id_ in sampled]) if len(differences) > 1 else None,
+        pass_at_1=mean_difference,
+        interval=interval,
         finished=(_rate_of_finished(old, common_ids), _rate_of_finished(new, common_ids)),
     )
     if not has_rewards(first):
         return difference
 
     # Rewards are continuous, so test their mean gain instead of counting won and lost tasks.
-    before, after = (make_scores(problems[id_]["greedy"] for id_ in greedy_ids) for problems in (old, new))
+    before = make_scores(old[id_]["greedy"] for id_ in greedy_ids)
+    after = make_scores(new[id_]["greedy"] for id_ in greedy_ids)
     gain = estimate_gain(after, before, number_groups(greedy_ids))
     return replace(difference, reward_gain=gain.mean, p_value=gain.p_value, finished=(None, None))
 
@@ -134,16 +145,20 @@ def _rate_of_finished(problems: Mapping[str, Any], ids: Sequence[str]) -> float 
 
 def list_unlike_settings(first: Result, second: Result) -> list[str]:
     """Return the settings that differ between two results, and so could explain a difference in their metrics."""
-    old, new = ({**(result.get("settings") or {})} for result in (first, second))
+    old = dict(first.get("settings") or {})
+    new = dict(second.get("settings") or {})
     for settings in (old, new):
         settings["max_new_tokens"] = settings.get("thinking_tokens") or settings.get("max_new_tokens")
-    server_keys = ("at_once", "not_taken", "servers_limit") if "url" in old and "url" in new else ()
+
+    are_both_served = "url" in old and "url" in new
+    server_keys = ("at_once", "not_taken", "servers_limit") if are_both_served else ()
     differing = [key for key in (*COMPARED_SETTINGS, *server_keys) if old.get(key) != new.get(key)]
 
     forms = {describe_form(first), describe_form(second)} - {""}
     # Outside the public benchmarks our engine uses no prefill, so its prompts equal a server's chat or completion form.
     if OWN_ENGINE in forms and old.get("benchmark") not in QUESTION_BUILDERS:
-        forms -= {"chat" if old.get("chat_template") and new.get("chat_template") else "completion"}
+        have_templates = old.get("chat_template") and new.get("chat_template")
+        forms.discard("chat" if have_templates else "completion")
     if len(forms) > 1:
         differing.append("form")
     return differing

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from html import escape
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from haloforge.benchmark.comparing import describe_form
 from haloforge.benchmark.definition import find_samples_folder
@@ -74,11 +75,13 @@ def _render_ranking(ranking: Ranking) -> str:
     if any(map(has_rewards, ranked.values())):
         title = "Mean reward"
         charts = [_render_rewards(ranked)]
-    for kind in dict.fromkeys(kind for result in ranked.values() for kind in list_kinds(result)):
+
+    kinds = dict.fromkeys(kind for result in ranked.values() for kind in list_kinds(result))
+    for kind in kinds:
         kind_results = {name: list_kinds(result).get(kind, {"pass_at_k": {}}) for name, result in ranked.items()}
-        charts += [
-            _render_chart(f"{kind}, {figure}", figure, kind_results) for figure in _list_figures(kind_results)[:1]
-        ]
+        if figures := _list_figures(kind_results):
+            main_figure = figures[0]
+            charts.append(_render_chart(f"{kind}, {main_figure}", main_figure, kind_results))
 
     rows = []
     for name, result in ranked.items():
@@ -110,7 +113,8 @@ def _list_figures(results: Results) -> list[str]:
 
 
 def _render_row(tag: str, cells: list[str]) -> str:
-    return f"<tr>{''.join(f'<{tag}>{escape(cell)}</{tag}>' for cell in cells)}</tr>"
+    content = "".join(f"<{tag}>{escape(cell)}</{tag}>" for cell in cells)
+    return f"<tr>{content}</tr>"
 
 
 def _render_chart(title: str, figure: str, results: Results) -> str:
@@ -141,47 +145,63 @@ def _render_differences(ranking: Ranking) -> str:
     return f'<section class="card"><h2>Is the difference more than chance?</h2>{blocks}</section>'
 
 
-def _describe_outcome(problem: Mapping[str, Any] | None) -> tuple[bool | None, str]:
-    """Return whether a task is solved, and its label. The greedy answer decides; without one, any sample does."""
+class _Outcome(NamedTuple):
+    """How one model did on one task."""
+
+    is_solved: bool | None
+    """None if there is no answer, or only a reward."""
+    label: str
+
+
+def _describe_outcome(problem: Mapping[str, Any] | None) -> _Outcome:
+    """The greedy answer decides whether a task is solved; without one, any sample does."""
     if problem is None:
-        return None, "no answer"
+        return _Outcome(None, "no answer")
     if problem.get("rewards") is not None:
-        return None, f"reward {format_share(problem['greedy'])}"
+        return _Outcome(None, f"reward {format_share(problem['greedy'])}")
 
     counts = f"{problem['passed']} of {problem['samples']}" if problem["samples"] else ""
     if problem["greedy"] is None:
-        return bool(problem["passed"]), counts
+        return _Outcome(bool(problem["passed"]), counts)
 
     mark = "✓ solved" if problem["greedy"] else "✗ failed"
     if counts:
         mark += f", {counts}"
-    return problem["greedy"], mark
+    return _Outcome(problem["greedy"], mark)
+
+
+def _is_disagreement(outcomes: list[_Outcome]) -> bool:
+    return {True, False} <= {outcome.is_solved for outcome in outcomes}
 
 
 def _render_tasks(ranked: Results, files: Mapping[str, Path]) -> str:
+    """Render the tasks that one model solves and another fails, those that the best model solves first."""
     problems = {name: result.get("problems") or {} for name, result in ranked.items()}
     ids = dict.fromkeys(id_ for by_id in problems.values() for id_ in by_id)
     outcomes = {id_: [_describe_outcome(by_id.get(id_)) for by_id in problems.values()] for id_ in ids}
-    differing = [id_ for id_ in ids if {True, False} <= {solved for solved, _ in outcomes[id_]}]
-    differing.sort(key=lambda id_: [not solved for solved, _ in outcomes[id_]])
+    differing = [id_ for id_ in ids if _is_disagreement(outcomes[id_])]
+    differing.sort(key=lambda id_: [not outcome.is_solved for outcome in outcomes[id_]])
 
-    answers = {name: dict(_read_answers(files[name], {*differing[:SHOWN_TASKS]})) for name in ranked}
-    shown_answers = {id_: {name: by_id[id_] for name, by_id in answers.items() if id_ in by_id} for id_ in differing}
+    shown_ids = set(differing[:SHOWN_TASKS])
+    answers_by_task: dict[str, dict[str, Any]] = defaultdict(dict)
+    for name in ranked:
+        for id_, answer in _read_answers(files[name], shown_ids):
+            answers_by_task[id_][name] = answer
 
-    colours = {True: "good", False: "bad", None: "soft"}
-    rows = [
-        f'<details><summary class="task"><span>{escape(id_).replace("/", "/<wbr>")}</span>'
-        + "".join(f'<span class="{colours[solved]}">{escape(mark)}</span>' for solved, mark in outcomes[id_])
-        + f"</summary>{_render_answers(shown_answers[id_])}</details>"
-        for id_ in differing
-    ]
     header = "".join(f"<span>{escape(name)}</span>" for name in ("task", *ranked))
+    rows = "".join(_render_task(id_, outcomes[id_], answers_by_task[id_]) for id_ in differing)
+    table = f'<div class="task soft">{header}</div>{rows}' if rows else ""
     return (
         f'<section class="card" style="--results: {len(ranked)}">'
-        f"<h2>Tasks on which they differ: {len(differing)} of {len(ids)}</h2>"
-        + (f'<div class="task soft">{header}</div>{"".join(rows)}' if rows else "")
-        + "</section>"
+        f"<h2>Tasks on which they differ: {len(differing)} of {len(ids)}</h2>{table}</section>"
     )
+
+
+def _render_task(id_: str, outcomes: list[_Outcome], answers: Mapping[str, Mapping[str, Any]]) -> str:
+    colours = {True: "good", False: "bad", None: "soft"}
+    name = escape(id_).replace("/", "/<wbr>")
+    cells = "".join(f'<span class="{colours[is_solved]}">{escape(label)}</span>' for is_solved, label in outcomes)
+    return f'<details><summary class="task"><span>{name}</span>{cells}</summary>{_render_answers(answers)}</details>'
 
 
 def _read_answers(result: Path, ids: set[str]) -> Iterator[tuple[str, dict[str, Any]]]:
@@ -195,10 +215,14 @@ def _read_answers(result: Path, ids: set[str]) -> Iterator[tuple[str, dict[str, 
 def _render_answers(rows: Mapping[str, Mapping[str, Any]]) -> str:
     if not rows:
         return '<p class="soft">The answers are in the folder NAME.samples that was written beside each result.</p>'
-    answers = "".join(
-        f"<div><h4>{escape(name)}</h4><pre>{escape(row['completion'][:SHOWN_CHARACTERS])}</pre>"
-        f"""<p class="{"good" if row["success"] else "bad"}">{escape(f"{row['status']}: {row['details']}")}</p></div>"""
-        for name, row in rows.items()
-    )
+
+    answers = "".join(_render_answer(name, row) for name, row in rows.items())
     prompt = next(iter(rows.values()))["prompt"][:SHOWN_CHARACTERS]
     return f'<h4>prompt</h4><pre>{escape(prompt)}</pre><div class="charts">{answers}</div>'
+
+
+def _render_answer(name: str, row: Mapping[str, Any]) -> str:
+    completion = escape(row["completion"][:SHOWN_CHARACTERS])
+    colour = "good" if row["success"] else "bad"
+    verdict = escape(f"{row['status']}: {row['details']}")
+    return f'<div><h4>{escape(name)}</h4><pre>{completion}</pre><p class="{colour}">{verdict}</p></div>'

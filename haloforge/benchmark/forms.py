@@ -103,7 +103,8 @@ def end_on_token(question: Question, encode: Callable[[str], list[int]]) -> Ques
     """
     task, form = question
     last_line = task.text.rstrip().rpartition("\n")[2]
-    if not (form.continues and (last_line[:1].isspace() or last_line.endswith((":", "{")))):
+    expects_indentation = last_line[:1].isspace() or last_line.endswith((":", "{"))
+    if not (form.continues and expects_indentation):
         return question
 
     ids = encode(task.text)
@@ -168,8 +169,10 @@ def _choose_examples(solved: list[Task]) -> list[Task]:
 
 
 def _write_reference(example: Task) -> list[Turn]:
-    rows = parse_sft_row(format_prompt_row(name_function(example)), "last")
-    return [turn for row in rows for turn in (Turn("user", row.prompt or ""), Turn("assistant", row.completion))]
+    turns = []
+    for row in parse_sft_row(format_prompt_row(name_function(example)), "last"):
+        turns += [Turn("user", row.prompt or ""), Turn("assistant", row.completion)]
+    return turns
 
 
 def _write_own_answer(example: Task) -> list[Turn]:
@@ -181,8 +184,9 @@ def blank_images(asked: Mapping[str, Question]) -> dict[str, Question]:
 
     This is a no-image baseline: many questions can be answered from their text alone.
     """
-    return {
-        id_: (replace(prompt, images=tuple(map(make_white_image, prompt.images))), form)
-        for id_, (prompt, form) in asked.items()
-        if prompt.images
-    }
+    blanked = {}
+    for id_, (prompt, form) in asked.items():
+        if prompt.images:
+            white_images = tuple(map(make_white_image, prompt.images))
+            blanked[id_] = (replace(prompt, images=white_images), form)
+    return blanked

@@ -74,9 +74,12 @@ def measure_before_and_after(
         common_options.append("--quiet")
     if debug:
         common_options.append("--debug")
-    key_by_option = {
-        f"--set={text}": key for text in overrides if (key := schema.parse_setting(text)[0]) not in settings
-    }
+
+    key_by_option = {}
+    for override in overrides:
+        key, _ = schema.parse_setting(override)
+        if key not in settings:
+            key_by_option[f"--set={override}"] = key
     benchmark_options = [option for option, key in key_by_option.items() if not is_for_training(key)]
 
     experiment = Experiment(
@@ -103,10 +106,10 @@ def measure_before_and_after(
         return {BEFORE: _select_figures(before), AFTER: None, "difference": "nothing could be trained on"}
 
     difference = comparing.format_difference(before, after, (BEFORE, AFTER))
-    if (run_folder := RunFolder.read(run)).has_kept_references:
-        difference.append(
-            f"cycles 1 to {len(run_folder.reference_cycles)} trained on the tasks' references, not by RAFT"
-        )
+    run_folder = RunFolder.read(run)
+    if run_folder.has_kept_references:
+        sft_epochs = len(run_folder.reference_cycles)
+        difference.append(f"cycles 1 to {sft_epochs} were SFT epochs on the reference solutions, not RAFT")
     return {BEFORE: _select_figures(before), AFTER: _select_figures(after), "difference": difference}
 
 

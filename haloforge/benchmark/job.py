@@ -66,7 +66,16 @@ def judge_answers(
     verified = []
     for answer, result in zip(answers, results, strict=True):
         counts[answer.task.id] += 1
-        sample = Sample(answer.id, answer.task.id, 0, counts[answer.task.id], answer.text, (), (), "stop")
+        sample = Sample(
+            id=answer.id,
+            prompt_id=answer.task.id,
+            cycle=0,
+            index=counts[answer.task.id],
+            text=answer.text,
+            prompt_token_ids=(),
+            token_ids=(),
+            finish_reason="stop",
+        )
         verified.append(VerifiedSample(sample, result))
 
     seconds = time.monotonic() - start_time
@@ -126,14 +135,16 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
 
     trained_ids = {*trained_on}
     unseen_tasks = {id_: task for id_, task in benchmark.tasks.items() if id_ not in trained_ids}
-    optional = {
-        "command": hide_secrets(benchmark.command),
-        "cost": measured.costs and figures.summarise_costs(verified, measured.costs, unseen_tasks),
-        "left_out": benchmark.left_out,
-        "unanswered": dict(measured.unanswered),
-        "white_pictures": measured.blank and figures.compute_blank_figures(measured.blank, unseen_tasks),
-    }
-    result |= {key: value for key, value in optional.items() if value}
+    if benchmark.command:
+        result["command"] = hide_secrets(benchmark.command)
+    if measured.costs:
+        result["cost"] = figures.summarise_costs(verified, measured.costs, unseen_tasks)
+    if benchmark.left_out:
+        result["left_out"] = benchmark.left_out
+    if measured.unanswered:
+        result["unanswered"] = dict(measured.unanswered)
+    if measured.blank:
+        result["white_pictures"] = figures.compute_blank_figures(measured.blank, unseen_tasks)
 
     benchmark.output.parent.mkdir(parents=True, exist_ok=True)
     OutputFolder(benchmark.output.parent).write_json(benchmark.output.name, result)

@@ -3,24 +3,21 @@
 from __future__ import annotations
 
 import datetime
-import logging
 import time
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from haloforge import config as schema
+from haloforge.benchmark.contamination import read_trained_texts, was_trained_on
 from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, list_requests
 from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import Question, blank_images, build_question, end_on_token
-from haloforge.core import paths
-from haloforge.core.errors import BadInput, HaloforgeError
+from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
-from haloforge.core.records import SampleRequest, Task, VerifiedSample
-from haloforge.data.likeness import normalise_text
+from haloforge.core.records import SampleRequest, VerifiedSample
 from haloforge.hardware.packages import require_packages
 from haloforge.jobs.preparation.lengths import check_lengths, fit_to_context
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
@@ -34,11 +31,7 @@ from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.output import OutputFolder
-from haloforge.run.folders.run import parse_sample_row
 from haloforge.run.verifier_settings import open_run_cache
-from haloforge.trainer.sft_rows import read_sft_rows
-
-log = logging.getLogger("haloforge")
 
 
 def find_start_point(model: str) -> StartPoint:
@@ -58,19 +51,9 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     start = find_start_point(model)
     require_usable_adapter(start, is_served=True)
 
-    # Fit the settings to the model. A resumed benchmark keeps the settings that it started with.
-    config = fit_to_context(benchmark.config, start.base_dir)
     folder = benchmark.folder
     stored = {} if fresh else read_json_object(folder.path / IDENTITY_FILE)
-    # Samples of an earlier release, which recorded no `chat_template`, keep their prompt format.
-    if not stored or "chat_template" in stored.get("model", {}):
-        config = inherit_prompt_format(config, start)
-    if "generation" in stored:
-        stored_generation = schema.fill_defaults(stored, blocks=False)["generation"]
-        if config.generation.project_form == "auto":
-            config = set_form(config, stored_generation["project_form"])
-        if "stop_repetition" not in benchmark.config.generation.model_fields_set:
-            config = config.with_values({"generation.stop_repetition": stored_generation["stop_repetition"]})
+    config = _fit_settings(benchmark.config, start, stored)
     has_project_tasks = any(task.place for task in benchmark.tasks.values())
     config = decide_form(config, start, has_project_tasks)
     benchmark = replace(benchmark, config=config, tasks=apply_form(benchmark.tasks, config))
@@ -81,7 +64,8 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     questions = {
         id_: build_question(benchmark.name, name_function(task), chat) for id_, task in benchmark.tasks.items()
     }
-    if ends_on_token := stored.get("ends_on_token") if stored else True:  # older samples keep their prompts
+    ends_on_token = stored.get("ends_on_token") if stored else True  # older samples keep their prompts
+    if ends_on_token:
         encode = partial(tokenizer.encode, add_special_tokens=False)
         questions = {id_: end_on_token(question, encode) for id_, question in questions.items()}
     prompts, forms = zip(*questions.values(), strict=True)
@@ -89,24 +73,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     start.fetch_weights()
 
     with folder.hold(fresh):
-        # Existing samples are reused only if the model, the tasks and the settings are unchanged.
-        stored_identity = None
-        if (folder.path / IDENTITY_FILE).exists():
-            if "served" in (stored := read_json_object(folder.path / IDENTITY_FILE)):
-                raise BadInput(f"{folder.path} holds a served model's answers: choose another --output, or use --fresh")
-            start.renew_digest(stored, "start")
-            stored_identity = {"start": start.digest, **schema.fill_defaults(stored, blocks=False)}
-            template_date = datetime.date.fromisoformat(stored_identity["model"]["chat_template_date"])
-            benchmark = replace(benchmark, config=config.with_values({"model.chat_template_date": template_date}))
-
-        full_identity = {"start": start.digest, "tasks": benchmark.digest, **schema.select_identity(benchmark.config)}
-        identity_keys = ("start", "tasks", "model", "seed", "generation", "verifier", "limits")
-        identity = {key: full_identity[key] for key in identity_keys} | {"ends_on_token": ends_on_token}
-        folder.require_same(stored_identity, identity)
-        if stored and "chat_template" not in stored["model"]:
-            del identity["model"]["chat_template"]  # its absence marks a folder of an earlier release
-        folder.write_json(IDENTITY_FILE, identity)
-
+        benchmark = _record_identity(benchmark, start, folder, ends_on_token)
         attempt = partial(_drive, benchmark, start, questions, first_prompt, folder, quiet)
         verified, blank, timing, dtype = run_with_restarts(attempt, folder.path)
 
@@ -120,15 +87,56 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
         reported["project_form"] = config.generation.project_form
 
     trained_texts = read_trained_texts(start)
+    trained_on = [id_ for id_, task in benchmark.tasks.items() if was_trained_on(task, trained_texts)]
     samples = (answer.sample for answer in verified)
-    return benchmark, Measurement(
-        verified,
-        timing,
-        blank=blank,
-        costs={sample.id: Cost(len(sample.prompt_token_ids), len(sample.token_ids)) for sample in samples},
-        trained_on=[id_ for id_, task in benchmark.tasks.items() if is_among(task, trained_texts)],
-        settings=reported,
-    )
+    costs = {sample.id: Cost(len(sample.prompt_token_ids), len(sample.token_ids)) for sample in samples}
+    return benchmark, Measurement(verified, timing, settings=reported, blank=blank, trained_on=trained_on, costs=costs)
+
+
+def _fit_settings(requested: schema.RaftConfig, start: StartPoint, stored: dict[str, Any]) -> schema.RaftConfig:
+    """Fit the settings to the model. A resumed benchmark keeps those of its `stored` identity."""
+    config = fit_to_context(requested, start.base_dir)
+    # Samples of an earlier release, which recorded no `chat_template`, keep their prompt format.
+    if not stored or "chat_template" in stored.get("model", {}):
+        config = inherit_prompt_format(config, start)
+
+    if "generation" in stored:
+        stored_generation = schema.fill_defaults(stored, blocks=False)["generation"]
+        if config.generation.project_form == "auto":
+            config = set_form(config, stored_generation["project_form"])
+        if "stop_repetition" not in requested.generation.model_fields_set:
+            config = config.with_values({"generation.stop_repetition": stored_generation["stop_repetition"]})
+    return config
+
+
+def _record_identity(
+    benchmark: Benchmark, start: StartPoint, folder: OutputFolder, ends_on_token: bool | None
+) -> Benchmark:
+    """Record the model, tasks and settings of the samples. Return the benchmark, with a resumed one's template date.
+
+    Raises BadInput if the folder has samples of another model, other tasks or other settings.
+    """
+    stored: dict[str, Any] = {}
+    stored_identity = None
+    if (folder.path / IDENTITY_FILE).exists():
+        stored = read_json_object(folder.path / IDENTITY_FILE)
+        if "served" in stored:
+            raise BadInput(f"{folder.path} holds a served model's answers: choose another --output, or use --fresh")
+        start.renew_digest(stored, "start")
+        stored_identity = {"start": start.digest, **schema.fill_defaults(stored, blocks=False)}
+        template_date = datetime.date.fromisoformat(stored_identity["model"]["chat_template_date"])
+        config = benchmark.config.with_values({"model.chat_template_date": template_date})
+        benchmark = replace(benchmark, config=config)
+
+    full_identity = {"start": start.digest, "tasks": benchmark.digest, **schema.select_identity(benchmark.config)}
+    identity_keys = ("start", "tasks", "model", "seed", "generation", "verifier", "limits")
+    identity = {key: full_identity[key] for key in identity_keys} | {"ends_on_token": ends_on_token}
+    folder.require_same(stored_identity, identity)
+
+    if stored and "chat_template" not in stored["model"]:
+        del identity["model"]["chat_template"]  # its absence marks a folder of an earlier release
+    folder.write_json(IDENTITY_FILE, identity)
+    return benchmark
 
 
 async def _drive(
@@ -174,7 +182,9 @@ async def _drive(
         blank: list[VerifiedSample] = []
         if blanks:  # the no-image baseline, verified against the original tasks
             stage = Stage("white images", total=len(blanks))
-            blank = (await generate(list_requests(replace(benchmark, samples=0), blanks), stage, "blank_")).verified
+            greedy_requests = list_requests(replace(benchmark, samples=0), blanks)
+            blank_rollout = await generate(greedy_requests, stage, prefix="blank_")
+            blank = blank_rollout.verified
 
         timing = {
             "generation_time": rollout.seconds["generate"],
@@ -186,48 +196,3 @@ async def _drive(
     task_answers = (answer for answer in rollout.verified if answer.sample.prompt_id in benchmark.tasks)
     verified = [answer for answer in task_answers if answer.sample.index <= benchmark.samples]
     return verified, blank, timing, plan.config.generation.dtype
-
-
-def read_trained_texts(start: StartPoint) -> set[str]:
-    """Return the normalised prompts that the model was trained on, in its own run and in its ancestors' runs."""
-    texts: set[str] = set()
-    pending = [Path(folder) for folder in (start.adapter_dir, start.base_dir) if folder]
-    visited: set[Path] = set()
-    while pending:
-        folder = pending.pop().resolve().parent  # a model's folder is inside its run's folder
-        if folder in visited:
-            continue
-        try:
-            config = OutputFolder(folder).read_config()
-        except BadInput:  # a config file that some other program wrote
-            continue
-        if config is None:
-            continue
-        visited.add(folder)
-
-        # Read the samples rather than the task file, because a cycle may use only some of the tasks.
-        for row in (row for file in folder.glob("cycle_*[0-9]_samples.jsonl") for row in RowFile(file).read()):
-            seen = parse_sample_row(row).seen if "seen" in row else None
-            texts.add(normalise_text(Task("", row["prompt"], images=seen.images if seen else ()).subject))
-
-        if train_file := (config.get("data") or {}).get("train_file"):
-            try:
-                includes_evaluation_data = bool(config.get("train_on_evaluation_data", True))
-                rows = read_sft_rows(
-                    paths.find_input(train_file, "training data"), evaluation_data=includes_evaluation_data
-                )
-                texts |= {normalise_text(row.prompt) for row in rows if row.prompt}
-            except HaloforgeError as e:
-                log.warning("cannot tell which tasks %s was trained on: %s", folder, e)
-
-        # Continue with the model that this run started from.
-        for name in (config.get("sft_checkpoint"), (config.get("model") or {}).get("name")):
-            if name and Path(name).is_dir():
-                pending.append(Path(name))
-    return texts
-
-
-def is_among(task: Task, trained: set[str]) -> bool:
-    """Whether the task's prompt is in `trained`, the result of `read_trained_texts`."""
-    texts = [task.text] if task.database else [task.subject, name_function(task).subject]
-    return any(normalise_text(text) in trained for text in texts)

@@ -14,7 +14,8 @@ from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 
 
-def is_run_folder(path: Path) -> bool:
+def has_run_statistics(path: Path) -> bool:
+    """Whether this is a RAFT run's folder with statistics. A run that is still starting has none yet."""
     return (path / STATISTICS_FILE).is_file()
 
 

@@ -168,13 +168,13 @@ def _list_warnings(results: Results, files: Mapping[str, Path]) -> list[str]:
 
     warnings = []
     if any(key != "form" for key in differing_keys):
-        warnings.append(_describe_unlike_settings(differing_keys, served))
+        warnings.append(_describe_differing_settings(differing_keys, served))
     if "form" in differing_keys:
-        warnings.append(_describe_unlike_forms(results, files, served))
+        warnings.append(_describe_differing_forms(results, files, served))
     return warnings
 
 
-def _describe_unlike_settings(differing_keys: list[str], served: Results) -> str:
+def _describe_differing_settings(differing_keys: list[str], served: Results) -> str:
     keys = [key for key in differing_keys if key != "form"]
     warning = f"Warning: not measured alike. The results differ in {', '.join(keys)}."
 
@@ -185,7 +185,7 @@ def _describe_unlike_settings(differing_keys: list[str], served: Results) -> str
     return warning
 
 
-def _describe_unlike_forms(results: Results, files: Mapping[str, Path], served: Results) -> str:
+def _describe_differing_forms(results: Results, files: Mapping[str, Path], served: Results) -> str:
     """Say how each model was prompted, and give the commands that evaluate all of them by chat."""
     forms = {name: comparing.describe_form(result) for name, result in results.items()}
     known_forms = {name: form for name, form in forms.items() if form}

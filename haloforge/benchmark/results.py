@@ -61,13 +61,15 @@ def build_result_table(rows: Iterable[tuple[str, Mapping[str, Any]]], ks: Sequen
     from rich.text import Text
 
     rows = list(rows)
-    interval_columns = [
-        "greedy",
-        *(key for key in ("lenient", "exact", "human_fix") if any(key in metrics for _, metrics in rows)),
-    ]
-    cost_columns = {
-        title: key for title, key in COST_COLUMNS.items() if any(get_cost(metrics, key) for _, metrics in rows)
-    }
+
+    # An optional column is shown if any row has a value for it.
+    present_keys = {key for _, metrics in rows for key in metrics}
+    interval_columns = ["greedy"]
+    interval_columns += [key for key in ("lenient", "exact", "human_fix") if key in present_keys]
+    cost_columns = {}
+    for title, key in COST_COLUMNS.items():
+        if any(get_cost(metrics, key) for _, metrics in rows):
+            cost_columns[title] = key
     rate_columns = {"cut off": "cut_off"}
     if any(metrics.get("compile_rate") is not None for _, metrics in rows):
         rate_columns = {"compiles": "compile_rate", **rate_columns}
@@ -84,14 +86,14 @@ def build_result_table(rows: Iterable[tuple[str, Mapping[str, Any]]], ks: Sequen
 
     for name, metrics in rows:
         intervals = metrics.get("pass_at_k_ci") or {}
-        table.add_row(
-            Text(name),
-            str(metrics.get("tasks", "–")),
-            *(format_share(metrics.get(key), metrics.get(f"{key}_ci")) for key in interval_columns),
-            *(format_share(metrics["pass_at_k"].get(k), intervals.get(k)) for k in ks),
-            *(format_share(metrics.get(key)) for key in rate_columns.values()),
-            *(format_cost(get_cost(metrics, key)) if "problems" in metrics else "" for key in cost_columns.values()),
-        )
+        cells = [str(metrics.get("tasks", "–"))]
+        cells += [format_share(metrics.get(key), metrics.get(f"{key}_ci")) for key in interval_columns]
+        cells += [format_share(metrics["pass_at_k"].get(k), intervals.get(k)) for k in ks]
+        cells += [format_share(metrics.get(key)) for key in rate_columns.values()]
+        is_whole_result = "problems" in metrics  # costs are not recorded by language or kind
+        for key in cost_columns.values():
+            cells.append(format_cost(get_cost(metrics, key)) if is_whole_result else "")
+        table.add_row(Text(name), *cells)
     return table
 
 
@@ -102,18 +104,29 @@ def list_kinds(result: Result) -> dict[str, Any]:
 
 def format_result(result: Result, file: str) -> list[Any]:
     """Return the table and the notes that `benchmark run` prints at its end."""
-    judged = sum(part.get("tasks") or 0 for part in (result, result.get("trained_on") or {}))
+    trained_on = result.get("trained_on") or {}
+    judged = (result.get("tasks") or 0) + (trained_on.get("tasks") or 0)
     task_count = result.get("tasks_given") or judged
+
     rows = [("all tasks" if judged == task_count else "judged tasks", result)]
-    if trained_on := result.get("trained_on"):
+    if trained_on:
         rows = [("tasks not trained on", result), ("tasks it was trained on", trained_on)]
     groups = result["by_language"] if len(result["by_language"]) > 1 else {}
     rows += [*groups.items(), *list_kinds(result).items()]
 
+    notes = [*_explain_columns(result), *_list_omissions(result, judged, task_count), *list_server_notes(result)]
+    blank = result.get("white_pictures")
+    if blank and blank["greedy"] is not None:
+        notes.append(f"greedy with white images, so guessed: {format_share(blank['greedy'], blank['greedy_ci'])}")
+    return [build_result_table(rows, list(result["pass_at_k"])), *notes, f"result: {file}"]
+
+
+def _explain_columns(result: Result) -> list[str]:
     notes = ["± is half of a 95% interval over the tasks; cut off: samples that ended at generation.max_new_tokens"]
     repetitive = sum(problem.get("repetitive", 0) for problem in result["problems"].values())
     if repetitive:
         notes[0] += f", or for repeating themselves ({repetitive} of all answers; generation.stop_repetition)"
+
     if result.get("compile_rate") is not None:
         notes.append("compiles: the compile rate, which counts wrong programs too")
     if "functions" in result:
@@ -124,35 +137,45 @@ def format_result(result: Result, file: str) -> list[Any]:
         notes.append("lenient: the greedy query is right but for order, extra columns or rounding")
     if "human_fix" in result:
         notes.append("human_fix: the greedy answer is the fix that a person made, token for token")
+    return notes
 
-    # Notes on what the metrics leave out.
+
+def _list_omissions(result: Result, judged: int, task_count: int) -> list[str]:
+    """Return notes on the tasks and answers that the metrics leave out."""
+    notes = []
     if left_out := result.get("left_out"):
         notes.append(f"rows that could not be read or verified, and are in no figure: {len(left_out)} (see left_out)")
     if judged < task_count:
         notes.append(f"the figures are of {judged} of {task_count} tasks; the others have no answer with a verdict")
+
+    problems = result.get("problems", {}).values()
     for k in result["pass_at_k"]:
-        if too_few := sum(task["samples"] < int(k) for task in result.get("problems", {}).values()):
+        too_few = sum(problem["samples"] < int(k) for problem in problems)
+        if too_few:
             notes.append(f"pass@{k} is of {judged - too_few} of {judged} tasks; the others have fewer than {k} samples")
-    if trained_on and not result.get("tasks"):
+
+    if result.get("trained_on") and not result.get("tasks"):
         notes.append("the model was trained on all of these tasks, so pass_rate is null: measure with others")
     if result.get("without_verdict"):
         cause = f", mostly because: {result['without_verdict_reason']}" if result.get("without_verdict_reason") else ""
         if "; it knows " in cause:
             cause += "; leave --verifier out, or name the language in the prompts"
         notes.append(f"{result['without_verdict']} answers have no verdict and are in no figure{cause}")
-
-    notes += list_server_notes(result)
-    if (blank := result.get("white_pictures")) and blank["greedy"] is not None:
-        notes.append(f"greedy with white images, so guessed: {format_share(blank['greedy'], blank['greedy_ci'])}")
-    return [build_result_table(rows, list(result["pass_at_k"])), *notes, f"result: {file}"]
+    return notes
 
 
 def is_same_model(asked: str, named: str) -> bool:
     """Whether a server's name for a model matches the requested one, allowing for an added path, date or tag."""
-    asked_slug, named_slug = (
-        re.sub(r"[\W_]+", "-", Path(name).name.casefold()).removesuffix("-latest") for name in (asked, named)
-    )
-    return f"-{asked_slug}-" in f"-{named_slug}-" or Path(asked).name.partition(":")[0] == Path(named).name
+    asked_name = Path(asked).name
+    served_name = Path(named).name
+    if f"-{_make_slug(asked_name)}-" in f"-{_make_slug(served_name)}-":
+        return True
+    without_tag = asked_name.partition(":")[0]
+    return without_tag == served_name
+
+
+def _make_slug(name: str) -> str:
+    return re.sub(r"[\W_]+", "-", name.casefold()).removesuffix("-latest")
 
 
 def list_server_notes(result: Result) -> list[str]:
@@ -175,12 +198,12 @@ def list_server_notes(result: Result) -> list[str]:
             f"the server does not list {requested_model}, so the answers may be those of {' or '.join(listed)}"
         )
 
-    notes += [
-        f"{count} answers count as wrong because {cause}" for cause, count in settings.get("unfinished", {}).items()
-    ]
+    for cause, count in settings.get("unfinished", {}).items():
+        notes.append(f"{count} answers count as wrong because {cause}")
     if count := settings.get("cut_off_thinking"):
         notes.append(f"{count} answers were cut off while the model was thinking")
-    if (tokens := settings.get("cut_off_at")) and "infill" not in settings["form"]:
+    tokens = settings.get("cut_off_at")
+    if tokens and "infill" not in settings["form"]:
         is_early = tokens < 0.9 * settings["max_new_tokens"]
         remedy = "raise the server's context or limit" if is_early else "raise generation.max_new_tokens"
         notes.append(f"replies were cut off from {tokens} tokens on; to allow more, {remedy} and use --fresh")

@@ -69,11 +69,14 @@ class Steps:
     def __init__(self, folder: Path | None = None, quiet: bool = False) -> None:
         self._file = folder / STEPS_FILE if folder else None
         self._quiet = quiet
-        self.seconds: dict[str, float] = read_json_object(self._file) if self._file and self._file.exists() else {}
+        self.seconds: dict[str, float] = {}
         """The duration of each finished step, by name."""
         self.failures: dict[str, str] = {}
         """The reason of each step that failed in this process, by name."""
         self._limit: Deadline | None = None
+
+        if self._file and self._file.exists():
+            self.seconds = read_json_object(self._file)
 
     @contextmanager
     def limit_time(self, limit: Deadline | None) -> Iterator[None]:
@@ -112,9 +115,8 @@ class Steps:
         if exit_code in (EXIT_INTERRUPTED, EXIT_TERMINATED):
             raise SystemExit(exit_code)
         if exit_code:
-            error = self._fail(
-                name, reason or (f"killed by signal {-exit_code}" if exit_code < 0 else f"exit code {exit_code}")
-            )
+            ending = f"killed by signal {-exit_code}" if exit_code < 0 else f"exit code {exit_code}"
+            error = self._fail(name, reason or ending)
             if exit_code == EXIT_BAD_INPUT:
                 error.exit_code = exit_code
             raise error

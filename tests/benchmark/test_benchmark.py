@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from haloforge.benchmark import comparing, figures, forms, job
-from haloforge.benchmark.local import read_trained_texts
+from haloforge.benchmark.contamination import read_trained_texts
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, VerifiedSample

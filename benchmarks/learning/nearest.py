@@ -16,7 +16,7 @@ from benchmarks.learning.studies import Study, format_rate, read_greedy_scores
 from haloforge.benchmark.definition import find_samples_folder
 from haloforge.core.files import RowFile
 from haloforge.core.records import PASSED, Task, Turn
-from haloforge.data.likeness import list_word_runs, measure_likeness
+from haloforge.data.likeness import jaccard_similarity, list_ngrams
 from haloforge.jobs.preparation.leaks import drop_leaks
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
@@ -29,8 +29,8 @@ SHORT_ANSWERS = ("--set", "generation.max_new_tokens=384", "--set", f"generation
 
 def add_nearest(task: Task, solved: Mapping[str, str]) -> Task:
     """Put the nearest questions of `solved` and their answers before the task. Its schema comes first, and once."""
-    words = list_word_runs(task.subject, 1)
-    nearest = sorted(solved, key=lambda text: (measure_likeness(words, list_word_runs(text, 1)), text))[-EXAMPLES:]
+    words = list_ngrams(task.subject, 1)
+    nearest = sorted(solved, key=lambda text: (jaccard_similarity(words, list_ngrams(text, 1)), text))[-EXAMPLES:]
     turns = [turn for text in nearest for turn in (Turn("user", text), Turn("assistant", solved[text]))]
     turns[0] = Turn("user", task.text.removesuffix(task.subject) + turns[0].text)
     return replace(task, text=task.subject, before=(*task.before, *turns))

@@ -9,34 +9,26 @@ A function of a project is called only by its tests. These must fail without it,
 
 from __future__ import annotations
 
-import ast
-import random
-import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
 from haloforge.core import records as r
-from haloforge.core.long_numbers import write_literal
 from haloforge.core.records import COMPILE_ERROR, PASSED, UNDECIDED, Answer, Task, VerifyResult
+from haloforge.data.counterexamples import RUN_CPU_S, CounterexampleFinder
 from haloforge.data.mining.gate import REFUSES_REFERENCE, Gate
-from haloforge.data.mutants import CHANGES, Mutant, list_cheats, list_mutants, list_stub_bodies, pick_evenly
+from haloforge.data.mutants import MUTANT_COUNT, Mutant, list_cheats, list_mutants, list_stub_bodies, pick_evenly
 from haloforge.judge.answers.assemble import assemble_program, find_entry_points
 from haloforge.judge.answers.assemble.gaps import GAPS, find_function, find_functions
 from haloforge.judge.answers.lexing import mask_literals, parse_python
 from haloforge.judge.judge import Judge
 from haloforge.judge.languages.record import NO_BODY
 from haloforge.judge.languages.sql.verifier import SqlVerifier
-from haloforge.judge.tasks import compare
 from haloforge.judge.verifiers import Verifier
 from haloforge.judge.verifiers.execution import OutputRunner
 
-MAX_TRIED_INPUTS = 60
-"""How many inputs are tried to tell an accepted answer from the reference."""
-RUN_CPU_S = 5.0
-MIN_UNNOTICED_CHANGES = 3
+MIN_SURVIVING_MUTANTS = 3
 """Tests count as too weak only after this many accepted mutants.
 
 One or two may still be correct, such as another capacity, or `<` for `<=` in a maximum.
@@ -79,7 +71,7 @@ class AuditFinding:
 def audit(
     tasks: Sequence[Task],
     judge: Judge,
-    count: int = CHANGES,
+    count: int = MUTANT_COUNT,
     on_finding: Callable[[AuditFinding], None] | None = None,
 ) -> list[AuditFinding]:
     """Judge each task's reference and its mutants, and return the findings in the order of the tasks.
@@ -99,15 +91,13 @@ def audit(
             finding = AuditFinding(task.id, VerifyResult(False, None, reason, status=r.UNKNOWN))
         else:
             finding = _audit_task(task, judge, runner, count)
-        if (
-            task.place
-            and count
-            and (reference_verdict := finding.reference)
-            and reference_verdict.status not in UNDECIDED
-        ):
-            finding = replace(
-                finding, not_held=gate.find_fault(task) if reference_verdict.success else REFUSES_REFERENCE
-            )
+
+        verdict = finding.reference
+        needs_gate = task.place and count
+        if needs_gate and verdict and verdict.status not in UNDECIDED:
+            fault = gate.find_fault(task) if verdict.success else REFUSES_REFERENCE
+            finding = replace(finding, not_held=fault)
+
         if on_finding is not None:
             on_finding(finding)
         return finding
@@ -143,12 +133,14 @@ def _audit_task(task: Task, judge: Judge, runner: OutputRunner, count: int) -> A
     # A mutant that passes is a weakness only if it can be shown to be wrong.
     tried = 0
     weaknesses = []
-    difference_finder = _DifferenceFinder(without_reference, program.code, language, entry_point, runner)
+    finder = CounterexampleFinder(without_reference, program.code, language, entry_point, runner)
     for mutant in mutants:
         verdict = judge.verify(Answer(mutant.code, without_reference, as_it_stands=True))
         if verdict.status != PASSED:
             tried += verdict.status not in UNDECIDED
-        elif (differing_input := difference_finder.input_for(mutant)) is not None:
+            continue
+        differing_input = finder.find_input(mutant)
+        if differing_input is not None:
             tried += 1
             weaknesses.append(Weakness(mutant.description, differing_input, mutant.solves_nothing))
     return AuditFinding(task.id, reference_verdict, tried, tuple(weaknesses))
@@ -158,136 +150,13 @@ def _audit_project_function(task: Task, judge: Judge, count: int) -> AuditFindin
     reference_verdict = judge.verify(Answer(task.reference or "", task))
     if reference_verdict.status != PASSED or not count:
         return AuditFinding(task.id, reference_verdict)
-    verdicts = list(judge_wrong_functions(task, reference_verdict, judge.verifier, count))
+
+    verdicts = list(judge_function_mutants(task, reference_verdict, judge.verifier, count))
     weaknesses = tuple(
         Weakness(mutant.description, None, mutant.solves_nothing) for mutant, accepted in verdicts if accepted
     )
-    return AuditFinding(
-        task.id, reference_verdict, len(verdicts), weaknesses, "" if task.place else explain_loose_hold(verdicts)
-    )
-
-
-class _DifferenceFinder:
-    """Looks for an input on which an answer differs from the reference."""
-
-    def __init__(self, task: Task, reference: str, language: str, name: str, runner: OutputRunner) -> None:
-        self.task = task
-        self.reference = reference
-        self.language = language
-        self.name = name
-        self.runner = runner
-        self._inputs: list[str] = []
-        self._outputs: list[bytes] = []
-
-    def input_for(self, change: Mutant) -> str | None:
-        """Return, as text, an input on which the mutant differs from the reference, or None if none was found."""
-        return self._compare_functions(change) if self.name else self._compare_programs(change)
-
-    def _compare_programs(self, mutant: Mutant) -> str | None:
-        # On the first call, collect the inputs that the reference can handle, with its outputs.
-        if not self._inputs:
-            for text in vary_inputs([case.stdin for case in self.task.cases]):
-                if output := self.runner.outputs(self.reference, self.language, [text], RUN_CPU_S):
-                    self._inputs.append(text)
-                    self._outputs += output
-
-        rule = compare.find_rule(self.task)
-        mutant_outputs = self.runner.outputs(mutant.code, self.language, self._inputs, RUN_CPU_S)
-        for text, reference_output, mutant_output in zip(self._inputs, self._outputs, mutant_outputs, strict=False):
-            expected = reference_output.decode("utf-8", "surrogateescape")
-            if rule.kind != "regex" and not compare.matches_expected(expected, mutant_output, rule):
-                return text
-
-        # If the mutant has fewer outputs than inputs, it failed on the next input.
-        return self._inputs[len(mutant_outputs)] if len(mutant_outputs) < len(self._inputs) else None
-
-    def _compare_functions(self, mutant: Mutant) -> str | None:
-        calls = write_literal(vary_calls(self.task.tests, self.name))
-        script = _COMPARE_SCRIPT.format(reference=self.reference, changed=mutant.code, name=self.name, calls=calls)
-        (output, *_) = self.runner.outputs(script, "python", [""], RUN_CPU_S) or [b""]
-        return output.decode("utf-8", "replace").strip() or None
-
-
-_COMPARE_SCRIPT = """
-import contextlib, copy, io
-
-def function(code):
-    names = {{"__name__": "answer"}}
-    exec(compile(code, "answer", "exec"), names)
-    return names[{name!r}]
-
-def called(function, arguments):
-    with contextlib.redirect_stdout(io.StringIO()):
-        return function(*copy.deepcopy(arguments))
-
-right, other = function({reference!r}), function({changed!r})
-for arguments in {calls}:
-    try:
-        wanted = called(right, arguments)
-    except Exception:
-        continue  # no input that the task means
-    try:
-        same = called(other, arguments) == wanted
-    except BaseException:
-        same = False
-    if not same:
-        print({name!r} + "(" + ", ".join(map(repr, arguments))[:300] + ")")
-        break
-"""
-
-
-def vary_calls(tests: str, name: str) -> list[tuple[Any, ...]]:
-    """Return arguments for the function: those of the tests, recombined and changed a little."""
-    test_calls: list[tuple[Any, ...]] = []
-    for node in ast.walk(parse_python(tests) or ast.Module([], [])):
-        callee = node.func if isinstance(node, ast.Call) else None
-        if isinstance(node, ast.Call) and getattr(callee, "id", getattr(callee, "attr", "")) in (name, "candidate"):
-            with suppress(ValueError, TypeError, SyntaxError, RecursionError, MemoryError):
-                test_calls.append(tuple(ast.literal_eval(argument) for argument in node.args))
-
-    rng = random.Random(0)
-    calls = list(test_calls)
-    while test_calls and len(calls) < MAX_TRIED_INPUTS and (arguments := list(rng.choice(test_calls))):
-        position = rng.randrange(len(arguments))
-        seen_values = [call[position] for call in test_calls if len(call) > position]
-        arguments[position] = _vary_value(rng.choice(seen_values), rng)
-        calls.append(tuple(arguments))
-    return calls
-
-
-def _vary_value(value: Any, rng: random.Random) -> Any:
-    """Return a value of the same kind, near the given one."""
-    if isinstance(value, bool) or value is None:
-        return value
-    if isinstance(value, int):
-        return rng.choice((value, value + 1, max(0, value - 1), value * 2, rng.randint(0, max(10, abs(value)))))
-    if isinstance(value, float):
-        return rng.choice((value, value / 2, value + 1))
-    if isinstance(value, str):
-        return rng.choice((value, value[::-1], value[1:], value + value[:1], value * 2))
-    if isinstance(value, list | tuple):
-        items = list(value)
-        rng.shuffle(items)
-        items = rng.choice((items, items[1:], items + items[:1], [_vary_value(item, rng) for item in value]))
-        return type(value)(items)
-    return value
-
-
-def vary_inputs(texts: Sequence[str]) -> Iterator[str]:
-    """Yield inputs for a program: those of the tests with numbers changed a little, so that they keep their form."""
-    rng = random.Random(0)
-    if not texts:
-        return
-
-    def vary_number(match: re.Match[str]) -> str:
-        value = int(match[0])
-        return str(rng.choice((value, value, value + 1, max(0, value - 1), rng.randint(0, max(10, value)))))
-
-    for _ in range(MAX_TRIED_INPUTS // 4):
-        lines = rng.choice(texts).split("\n")
-        count_line = lines[0] if len(lines) > 2 else ""  # usually the number of lines that follow, so keep it
-        rest = "\n".join(lines[1:] if count_line else lines)
-        yield (f"{count_line}\n" if count_line else "") + re.sub(r"(?<![\w.])\d{1,15}(?![\w.])", vary_number, rest)
+    reason = "" if task.place else explain_weak_tests(verdicts)
+    return AuditFinding(task.id, reference_verdict, tried=len(verdicts), weaknesses=weaknesses, not_held=reason)
 
 
 def is_project_function(task: Task) -> bool:
@@ -295,8 +164,8 @@ def is_project_function(task: Task) -> bool:
     return bool(task.place) or (task.tests_kind == "files" and bool(_find_head(task)))
 
 
-def judge_wrong_functions(
-    task: Task, right: VerifyResult, verifier: Verifier, count: int = CHANGES
+def judge_function_mutants(
+    task: Task, right: VerifyResult, verifier: Verifier, count: int = MUTANT_COUNT
 ) -> Iterator[tuple[Mutant, bool]]:
     """Yield each mutant that compiles, stubs first, with whether the tests accept it.
 
@@ -318,7 +187,7 @@ def judge_wrong_functions(
             yield mutant, status == PASSED
 
 
-def explain_loose_hold(verdicts: Iterable[tuple[Mutant, bool]]) -> str:
+def explain_weak_tests(verdicts: Iterable[tuple[Mutant, bool]]) -> str:
     """Return why the tests are too weak for the function, or "". Consumes only as many verdicts as it needs."""
     unnoticed = tried = 0
     for mutant, accepted in verdicts:
@@ -330,7 +199,7 @@ def explain_loose_hold(verdicts: Iterable[tuple[Mutant, bool]]) -> str:
         if not accepted and not mutant.solves_nothing:
             return ""
         unnoticed += accepted
-    if unnoticed >= MIN_UNNOTICED_CHANGES:
+    if unnoticed >= MIN_SURVIVING_MUTANTS:
         return f"its tests notice no change of it: {unnoticed} were tried"
     return "" if tried else "no wrong function could be tried on its tests"
 
@@ -342,8 +211,10 @@ def _find_head(task: Task) -> str:
     source = task.files.get(task.code_path or "", "")
 
     if place := task.place:
-        has_signature = code.count("\n") > place.lines[1] - place.lines[0] + 1
-        return "\n".join(code.split("\n")[: place.body[0] - place.first]) if has_signature else ""
+        start, end = place.lines
+        has_signature = code.count("\n") > end - start + 1
+        head_length = place.body[0] - place.first
+        return "\n".join(code.split("\n")[:head_length]) if has_signature else ""
 
     if language in GAPS and GAPS[language] in source:
         functions = find_functions(mask_literals(code, language), language)
@@ -353,10 +224,11 @@ def _find_head(task: Task) -> str:
     function = find_function(module, task.entry_point or "") if module else None
     if function is None:
         return ""
-    first_statement = min(
-        getattr(function.body[0], "decorator_list", None) or function.body, key=lambda node: node.lineno
-    )
-    return "\n".join(code.split("\n")[: first_statement.lineno - 1])
+
+    # A decorated definition begins at its first decorator.
+    decorators = getattr(function.body[0], "decorator_list", None)
+    body_start = min(node.lineno for node in decorators or function.body)
+    return "\n".join(code.split("\n")[: body_start - 1])
 
 
 def make_finding_row(finding: AuditFinding) -> dict[str, Any]:
@@ -387,16 +259,19 @@ def describe_findings(findings: Sequence[AuditFinding]) -> Iterator[str]:
         yield f"without a reference, and not tried: {len(findings) - len(judged)}"
 
     tried = [finding for finding in findings if finding.tried]
-    weak = sorted((finding for finding in tried if finding.weaknesses), key=lambda finding: finding.score or 0.0)
+    weak = [finding for finding in tried if finding.weaknesses]
+    weak.sort(key=lambda finding: finding.score or 0.0)
     if tried:
         tasks = "1 task" if len(weak) == 1 else f"{len(weak)} tasks"
-        yield (
-            f"wrong answers: {sum(finding.tried for finding in tried)} were tried, and "
-            f"{sum(len(finding.weaknesses) for finding in weak)} of them accepted, by the tests of {tasks}"
-        )
+        tried_count = sum(finding.tried for finding in tried)
+        accepted_count = sum(len(finding.weaknesses) for finding in weak)
+        yield f"wrong answers: {tried_count} were tried, and {accepted_count} of them accepted, by the tests of {tasks}"
+
     for finding in weak[:_MAX_LISTED]:
         first = finding.weaknesses[0]
-        example = f"such as {first.description}" + ("" if first.input is None else f" (wrong on {first.input[:80]!r})")
+        example = f"such as {first.description}"
+        if first.input is not None:
+            example += f" (wrong on {first.input[:80]!r})"
         yield f"  {finding.id}: accepts {len(finding.weaknesses)} of {finding.tried}, {example}"
     if len(weak) > _MAX_LISTED:
         yield f"  and {len(weak) - _MAX_LISTED} more"

@@ -64,14 +64,18 @@ def write_selections(selections: Mapping[Path, Sequence[Row]], command: str, inp
 
 def _format_lines(path: Path, rows: Iterable[Row], folder: Path) -> Iterator[str]:
     for row in rows:
-        rebased = rebase_project(rebase_paths(_name_images(row), folder, path), folder, path)
-        yield format_json_line(rebase_database(rebased, folder, path))
+        rebased = rebase_paths(_name_images(row), folder, path)
+        rebased = rebase_project(rebased, folder, path)
+        rebased = rebase_database(rebased, folder, path)
+        yield format_json_line(rebased)
 
 
 def _name_images(row: Row) -> Row:
     """Return `row` with its images under `image` or `images`."""
     changes = gather_images(row)
-    return {key: value for key, value in {**row, **changes}.items() if value is not None} if changes else row
+    if not changes:
+        return row
+    return {key: value for key, value in {**row, **changes}.items() if value is not None}
 
 
 def extract_question(row: Row, folder: Path = Path()) -> str:
@@ -94,15 +98,22 @@ def _list_questions(row: Row, folder: Path) -> list[str]:
     with contextlib.suppress(BadInput):
         if answers := list(parse_sft_row(row)):
             last = answers[-1]
-            return [*(turn.text for turn in last.before if turn.role == "user"), last.prompt or last.family]
+            earlier_questions = [turn.text for turn in last.before if turn.role == "user"]
+            return [*earlier_questions, last.prompt or last.family]
     return [parse_task(row, folder, keep_unread=True).subject]
 
 
 def find_leaking_rows(rows: Sequence[Row], folder: Path, against: Iterable[str], words: int) -> dict[int, Leak]:
     """Return, by row number, the leaks between the rows' questions and these datasets or files."""
-    questions = [(number, text) for number, row in enumerate(rows) for text in _list_questions(row, folder)]
-    leaks = find_leaks([text for _, text in questions], read_measured_texts(against), words)
-    return {questions[leak.text_index][0]: leak for leak in leaks}
+    questions = []
+    row_numbers = []
+    for number, row in enumerate(rows):
+        for question in _list_questions(row, folder):
+            questions.append(question)
+            row_numbers.append(number)
+
+    leaks = find_leaks(questions, read_measured_texts(against), words)
+    return {row_numbers[leak.text_index]: leak for leak in leaks}
 
 
 def read_measured_texts(names: Iterable[str]) -> Iterator[tuple[str, str]]:

@@ -59,8 +59,11 @@ def read_split(split: str, folder: Path | None) -> list[Row]:
     train = train[SET_ASIDE:]
     if split == "dev":
         return [*_keep_usable(rows, "dev"), *moved_to_dev]
-    examples = [row for id_ in EXAMPLES for row in train if row["id"] == id_]
-    return examples if split == "examples" else [row for row in train if row not in examples]
+
+    if split == "examples":
+        by_id = {row["id"]: row for row in train}
+        return [by_id[id_] for id_ in EXAMPLES if id_ in by_id]
+    return [row for row in train if row["id"] not in EXAMPLES]
 
 
 def _keep_usable(rows: list[Row], split: str) -> list[Row]:

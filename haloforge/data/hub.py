@@ -36,7 +36,10 @@ class HubSource:
 
     def in_order(self, names: Sequence[str]) -> list[str]:
         """Return the names that match `files`, ordered by pattern and then by name."""
-        return list(dict.fromkeys(name for pattern in self.files for name in sorted(names) if fnmatch(name, pattern)))
+        matching = []
+        for pattern in self.files:
+            matching += sorted(name for name in names if fnmatch(name, pattern))
+        return list(dict.fromkeys(matching))
 
 
 def fetch_files(source: HubSource) -> Iterator[Path]:

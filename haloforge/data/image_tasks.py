@@ -59,12 +59,11 @@ def find_own_file(name: str) -> Path:
     try:
         path = paths.find_input(name, "data set")
     except BadInput as e:
-        close_matches = difflib.get_close_matches(name.lower(), IMAGE_SETS, 1, 0.6)
-        suggestion = (
-            f"did you mean {close_matches[0]}?"
-            if close_matches
-            else f"the public sets with images are {', '.join(IMAGE_SETS)}"
-        )
+        close_matches = difflib.get_close_matches(name.lower(), IMAGE_SETS, n=1, cutoff=0.6)
+        if close_matches:
+            suggestion = f"did you mean {close_matches[0]}?"
+        else:
+            suggestion = f"the public sets with images are {', '.join(IMAGE_SETS)}"
         raise BadInput(f"{e}; {suggestion}") from e
 
     if path.is_file():

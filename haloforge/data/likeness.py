@@ -1,7 +1,7 @@
 """Finds near-duplicate texts: problems that recur under another name, or with other numbers.
 
-Texts are compared as sets of word n-grams, called runs here. MinHash proposes candidate pairs, so the cost is linear in
-the number of texts. The Jaccard similarity of each candidate pair is then computed exactly.
+Texts are compared as sets of word n-grams. MinHash proposes candidate pairs, so the cost is linear in the number of
+texts. The Jaccard similarity of each candidate pair is then computed exactly.
 """
 
 from __future__ import annotations
@@ -21,13 +21,12 @@ try:
 except ModuleNotFoundError:  # the base install lacks it; the min-hashes are the same without it, and take longer
     np = None  # type: ignore[assignment]
 
-RUN_WORDS = 4
-"""The number of words in a run (an n-gram)."""
-MIN_LIKENESS = 0.6
+NGRAM_WORDS = 4
+MIN_SIMILARITY = 0.6
 """The Jaccard similarity from which two texts count as the same problem."""
 BANDS = 24
 ROWS = 4
-"""BANDS bands of ROWS min-hashes find a pair with MIN_LIKENESS in 97 % of cases, and one with 0.8 nearly always."""
+"""BANDS bands of ROWS min-hashes find a pair at MIN_SIMILARITY in 97% of cases, and one with 0.8 nearly always."""
 _WORD = re.compile(r"\w+")
 _WORD_SIZE = 30
 """The size of one word, in units that make the fractions of a word below whole numbers."""
@@ -63,36 +62,40 @@ def normalise_text(text: str) -> str:
     return " ".join(_WORD_OR_SIGN.findall(_fold_spelling(text)))
 
 
-def list_word_runs(text: str, length: int = RUN_WORDS) -> frozenset[str]:
+def list_ngrams(text: str, length: int = NGRAM_WORDS) -> frozenset[str]:
     """Return the word n-grams of `text`, ignoring punctuation. A text shorter than `length` gives one."""
     text = _fold_spelling(text)
     if text.isascii():
         words = _WORD.findall(text)
-        return frozenset([" ".join(words[start : start + length]) for start in range(max(1, len(words) - length + 1))])
+        starts = range(max(1, len(words) - length + 1))
+        return frozenset([" ".join(words[start : start + length]) for start in starts])
 
     # Characters of unspaced scripts count as fractions of a word, so cut the n-grams by accumulated size.
     pieces = list(_PIECE.finditer(text))
     words = [piece[0] for piece in pieces]
     offsets = [0, *accumulate(_PIECE_SIZES[piece.lastindex or 0] for piece in pieces)]
     ends = (bisect_left(offsets, begin + _WORD_SIZE * length) for begin in offsets[:-1])
-    runs = frozenset(" ".join(words[start:end]) for start, end in enumerate(ends) if end < len(offsets))
-    return runs or frozenset([" ".join(words)])
+    ngrams = frozenset(" ".join(words[start:end]) for start, end in enumerate(ends) if end < len(offsets))
+    return ngrams or frozenset([" ".join(words)])
 
 
-def measure_likeness(a: Set[object], b: Set[object]) -> float:
+def jaccard_similarity(a: Set[object], b: Set[object]) -> float:
     """Return the Jaccard similarity of two sets."""
     return len(a & b) / len(a | b) if a or b else 1.0
 
 
-def group_alike(texts: Sequence[str]) -> list[int]:
+def group_near_duplicates(texts: Sequence[str]) -> list[int]:
     """Return a group number for each text. Texts that are alike, directly or through others, share one."""
-    ngram_hashes = [
-        array("I", [crc32(run.encode("utf-8", "replace")) for run in list_word_runs(text)]) for text in texts
-    ]
-    pairs = _find_candidate_pairs(ngram_hashes)
-    return join_pairs(
-        len(texts), pairs, lambda a, b: measure_likeness({*ngram_hashes[a]}, {*ngram_hashes[b]}) >= MIN_LIKENESS
-    )
+    ngram_hashes = [_hash_ngrams(text) for text in texts]
+
+    def are_alike(a: int, b: int) -> bool:
+        return jaccard_similarity(set(ngram_hashes[a]), set(ngram_hashes[b])) >= MIN_SIMILARITY
+
+    return join_pairs(len(texts), _find_candidate_pairs(ngram_hashes), only_if=are_alike)
+
+
+def _hash_ngrams(text: str) -> Sequence[int]:
+    return array("I", [crc32(ngram.encode("utf-8", "replace")) for ngram in list_ngrams(text)])
 
 
 def join_pairs(count: int, pairs: Iterable[tuple[int, int]], only_if: Callable[..., bool] | None = None) -> list[int]:
@@ -104,12 +107,14 @@ def join_pairs(count: int, pairs: Iterable[tuple[int, int]], only_if: Callable[.
 
     def root(item: int) -> int:
         while parent[item] != item:
-            parent[item] = item = parent[parent[item]]
+            parent[item] = parent[parent[item]]  # path halving
+            item = parent[item]
         return item
 
     for a, b in pairs:
-        if root(a) != root(b) and (only_if is None or only_if(a, b)):
-            parent[max(root(a), root(b))] = min(root(a), root(b))
+        low, high = sorted((root(a), root(b)))
+        if low != high and (only_if is None or only_if(a, b)):
+            parent[high] = low
     return [root(item) for item in range(count)]
 
 

@@ -11,7 +11,7 @@ from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import LEXED_LANGUAGES, mask_literals, parse_python
 from haloforge.judge.languages import MINED
 
-CHANGES = 12
+MUTANT_COUNT = 12
 """How many mutants of a reference its tests are run on."""
 _SWAPS = (
     (re.compile(r"(?<![<>=!+*/%&|^-])<=(?!=)"), "<"),
@@ -56,26 +56,32 @@ class Mutant:
 def list_mutants(code: str, language: str) -> list[Mutant]:
     """Return every mutant that changes one operator, number or condition, in source order."""
     mask = mask_literals(code, language) if language in LEXED_LANGUAGES else code
-    edits = [(*match.span(), replacement) for pattern, replacement in _SWAPS for match in pattern.finditer(mask)]
+    edits = []
+    for pattern, replacement in _SWAPS:
+        edits += [(*match.span(), replacement) for match in pattern.finditer(mask)]
     for match in _NUMBER.finditer(mask):
-        edits += [
-            (*match.span(), str(neighbour)) for neighbour in (int(match[0]) + 1, int(match[0]) - 1) if neighbour >= 0
-        ]
+        number = int(match[0])
+        edits.append((*match.span(), str(number + 1)))
+        if number > 0:
+            edits.append((*match.span(), str(number - 1)))
 
     mutants = []
     for start, end, replacement in sorted(edits, key=lambda edit: edit[0]):
         line = code.count("\n", 0, start) + 1
-        description = f"line {line}: {code[start:end].strip() or 'nothing'} → {replacement.strip() or 'nothing'}"
+        old = code[start:end].strip() or "nothing"
+        new = replacement.strip() or "nothing"
+        description = f"line {line}: {old} → {new}"
         mutants.append(Mutant(code[:start] + replacement + code[end:], description))
     return mutants
 
 
 def list_stub_bodies(head: str, language: str) -> list[tuple[str, str]]:
     """Return (description, code) of each stub body for a function with this signature. The first one fails."""
-    matches = (
-        (description, re.search(signature, head), body) for description, signature, body in MINED[language].stub_bodies
-    )
-    return [(description, match.expand(body)) for description, match, body in matches if match]
+    stubs = []
+    for description, signature, body in MINED[language].stub_bodies:
+        if match := re.search(signature, head):
+            stubs.append((description, match.expand(body)))
+    return stubs
 
 
 def pick_evenly(changes: list[Mutant], count: int) -> list[Mutant]:

@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass
 
-from haloforge.data.likeness import group_alike, list_word_runs, normalise_text
+from haloforge.data.likeness import group_near_duplicates, list_ngrams, normalise_text
 
 MIN_SHARED_WORDS = 10
 """How many consecutive words two texts must share to count as a leak."""
@@ -38,7 +38,7 @@ def assign_parts(texts: Sequence[str], shares: Sequence[float], seed: int = 0) -
     Args:
         shares: the share of each part, together at most 1; what is left belongs to part 0.
     """
-    groups = group_alike(texts)
+    groups = group_near_duplicates(texts)
     largest = max(Counter(groups).values(), default=0)
     if 2 * largest > len(texts):  # they may be alike only in their boilerplate
         groups = group_problems(texts)
@@ -53,7 +53,7 @@ def assign_parts(texts: Sequence[str], shares: Sequence[float], seed: int = 0) -
 def group_problems(texts: Sequence[str]) -> list[int]:
     """Return a group number for each text. Texts that are alike apart from their boilerplate share one."""
     boilerplate = _find_boilerplate(texts)
-    return group_alike([_remove_sentences(text, boilerplate) for text in texts])
+    return group_near_duplicates([_remove_sentences(text, boilerplate) for text in texts])
 
 
 def _find_boilerplate(texts: Sequence[str]) -> set[str]:
@@ -93,24 +93,24 @@ def assign_groups(families: Sequence[str], shares: Sequence[float], seed: int = 
 
 
 class _EvaluationIndex:
-    """An index of the evaluation texts, by their whole text and by their runs of words."""
+    """An index of the evaluation texts, by their whole text and by their word n-grams."""
 
     def __init__(self) -> None:
         self._name_by_text: dict[str, str] = {}
         self._name_by_question: dict[str, str] = {}
         """Like `_name_by_text`, for texts that end with a signature, keyed without that signature."""
-        self.names_by_run: dict[str, list[str]] = defaultdict(list)
-        self.run_counts: dict[str, int] = {}
-        """The number of runs in each text, by the text's name."""
+        self.names_by_ngram: dict[str, list[str]] = defaultdict(list)
+        self.ngram_counts: dict[str, int] = {}
+        """The number of n-grams in each text, by the text's name."""
 
-    def add(self, name: str, text: str, runs: Sequence[str]) -> None:
+    def add(self, name: str, text: str, ngrams: Sequence[str]) -> None:
         self._name_by_text.setdefault(normalise_text(text), name)
         if signature := _TRAILING_SIGNATURE.search(text):
             self._name_by_question.setdefault(normalise_text(text[: signature.start()]), name)
 
-        self.run_counts[name] = len(runs)
-        for run in runs:
-            self.names_by_run[run].append(name)
+        self.ngram_counts[name] = len(ngrams)
+        for ngram in ngrams:
+            self.names_by_ngram[ngram].append(name)
 
     def find_equal(self, text: str) -> str | None:
         """Return the name of an equal text. One of the two may have a signature that the other lacks."""
@@ -131,38 +131,42 @@ def find_leaks(
     one_author: bool = False,
     skips_boilerplate: bool = True,
 ) -> list[Leak]:
-    """Find the texts that equal an evaluation text, or share a run of `words` consecutive words with one.
+    """Find the texts that equal an evaluation text, or share an n-gram of `words` words with one.
 
-    A run that many evaluation texts have, such as a stock phrase of a contest site, is no evidence of a leak. Nor is a
-    run of which one half belongs to such a phrase.
+    An n-gram that many evaluation texts have, such as a stock phrase of a contest site, is no evidence of a leak. Nor
+    is one of which a half belongs to such a phrase.
 
     Args:
         measured: (name, text) of each evaluation text.
-        one_author: both sets come from one source, whose tasks are worded alike. A run that many of `texts` have is
-            then no evidence either, and a leak must contain half of the evaluation text's remaining runs. Runs that are
-            half a stock phrase are kept, because otherwise so few would remain that one shared clause made a leak.
+        one_author: both sets come from one source, whose tasks are worded alike. An n-gram that many of `texts` have is
+            then no evidence either, and a leak must contain half of the evaluation text's remaining n-grams. Those that
+            are half a stock phrase are kept, or so few would remain that one shared clause made a leak.
         skips_boilerplate: with `one_author`, first remove the lines and sentences that many of `texts` have.
     """
     boilerplate = _find_boilerplate(texts) if one_author and skips_boilerplate else set()
 
-    def list_runs(text: str) -> frozenset[str]:
-        return list_word_runs(_remove_sentences(text, boilerplate), words)
+    def list_own_ngrams(text: str) -> frozenset[str]:
+        return list_ngrams(_remove_sentences(text, boilerplate), words)
 
     index = _EvaluationIndex()
     for name, text in measured:
-        index.add(name, text, [run for run in list_runs(text) if run.count(" ") >= words - 1])
-    # Interned, since many texts may share a run.
-    shared_runs = [tuple(sys.intern(run) for run in list_runs(text) if run in index.names_by_run) for text in texts]
+        full_length = [ngram for ngram in list_own_ngrams(text) if ngram.count(" ") >= words - 1]
+        index.add(name, text, full_length)
 
-    # Only a rare run is evidence of a leak.
-    max_measured = _compute_max_rare_count(len(index.run_counts))
-    evidence = {run: names for run, names in index.names_by_run.items() if len(names) <= max_measured}
+    shared_ngrams = []
+    for text in texts:
+        shared = (ngram for ngram in list_own_ngrams(text) if ngram in index.names_by_ngram)
+        shared_ngrams.append(tuple(map(sys.intern, shared)))  # interned, since many texts may share one
+
+    # Only a rare n-gram is evidence of a leak.
+    max_measured = _compute_max_rare_count(len(index.ngram_counts))
+    evidence = {ngram: names for ngram, names in index.names_by_ngram.items() if len(names) <= max_measured}
     if one_author:
-        uses = Counter(run for runs in shared_runs for run in runs)
+        uses = Counter(ngram for ngrams in shared_ngrams for ngram in ngrams)
         max_uses = _compute_max_rare_count(len(texts))
-        evidence = {run: names for run, names in evidence.items() if uses[run] <= max_uses}
+        evidence = {ngram: names for ngram, names in evidence.items() if uses[ngram] <= max_uses}
     else:
-        phrases = [run for run in index.names_by_run if run not in evidence]
+        phrases = [ngram for ngram in index.names_by_ngram if ngram not in evidence]
         evidence = _drop_half_phrases(evidence, phrases, words)
     evidence_counts = Counter(name for names in evidence.values() for name in names)
 
@@ -173,32 +177,32 @@ def find_leaks(
             leaks.append(Leak(text_index, "the same text", equal_name))
             continue
 
-        runs = sorted(run for run in shared_runs[text_index] if run in evidence)
-        if not runs:
+        ngrams = sorted(ngram for ngram in shared_ngrams[text_index] if ngram in evidence)
+        if not ngrams:
             continue
-        [(name, count)] = Counter(name for run in runs for name in evidence[run]).most_common(1)
-        needed = max(evidence_counts[name] / 2, min(3, index.run_counts[name])) if one_author else 1
+        [(name, count)] = Counter(name for ngram in ngrams for name in evidence[ngram]).most_common(1)
+        needed = max(evidence_counts[name] / 2, min(3, index.ngram_counts[name])) if one_author else 1
         if count >= needed:
-            example = next(run for run in runs if name in evidence[run])
+            example = next(ngram for ngram in ngrams if name in evidence[ngram])
             leaks.append(Leak(text_index, f"{words} words in a row: {example[:80]!r}", name))
     return leaks
 
 
 def _compute_max_rare_count(total: int) -> int:
-    """Return how many of `total` texts may share a run for it to still count as rare."""
+    """Return how many of `total` texts may share an n-gram for it to still count as rare."""
     return max(2, total // 50)
 
 
 def _drop_half_phrases(evidence: dict[str, list[str]], phrases: Iterable[str], words: int) -> dict[str, list[str]]:
-    """Leave out the runs whose first or last half is part of one of the phrases."""
+    """Leave out the n-grams whose first or last half is part of one of the phrases."""
     half = (words + 1) // 2
     halves: set[tuple[str, ...]] = set()
     for phrase in phrases:
         phrase_words = tuple(phrase.split(" "))
         halves.update(phrase_words[start : start + half] for start in range(len(phrase_words) - half + 1))
 
-    def is_half_a_phrase(run: str) -> bool:
-        run_words = tuple(run.split(" "))
-        return run_words[:half] in halves or run_words[-half:] in halves
+    def is_half_a_phrase(ngram: str) -> bool:
+        ngram_words = tuple(ngram.split(" "))
+        return ngram_words[:half] in halves or ngram_words[-half:] in halves
 
-    return {run: names for run, names in evidence.items() if not is_half_a_phrase(run)}
+    return {ngram: names for ngram, names in evidence.items() if not is_half_a_phrase(ngram)}

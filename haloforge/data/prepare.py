@@ -51,10 +51,9 @@ def find_set(name: str) -> DataSet:
     """Return the set of that name. Raises BadInput, with the nearest names, if there is none."""
     if name in SETS:
         return SETS[name]
-    near = difflib.get_close_matches(name.lower().replace("-", "_"), SETS, 3, 0.5)
-    raise BadInput(
-        f"there is no data set {name!r}{f'; did you mean {near[0]}?' if near else ''}; the sets are {', '.join(SETS)}"
-    )
+    close_matches = difflib.get_close_matches(name.lower().replace("-", "_"), SETS, n=1, cutoff=0.5)
+    suggestion = f"; did you mean {close_matches[0]}?" if close_matches else ""
+    raise BadInput(f"there is no data set {name!r}{suggestion}; the sets are {', '.join(SETS)}")
 
 
 def prepare_data(
@@ -83,11 +82,12 @@ def prepare_data(
     require_own_file(output, lambda file: has_only_rows(file, _is_prepared), [Path(input)] if input else [])
 
     data, split = _find_set_and_split(name, split)
-    may_learn_answers = (data.has_answers or data.sft_rows) and split not in data.for_evaluation
-    format = format or ("sft" if may_learn_answers and not data.withholds_answers else "prompts")
+    format = format or _choose_format(data, split)
     if data.has_images and format == "sft":
         raise BadInput(f"{name} has questions about images, which sft train does not read: use --format prompts")
-    source_set = data.sft_rows if format == "sft" and data.sft_rows and split in data.sft_rows.splits else data
+    source_set = data
+    if format == "sft" and data.sft_rows and split in data.sft_rows.splits:
+        source_set = data.sft_rows
 
     left_out = Reasons()
     metadata = _describe_set(name, data, split)
@@ -103,7 +103,8 @@ def prepare_data(
                     )
                 else:
                     output_row = _make_sft_row(row, data, metadata, template, system_prompt)
-                if (key := output_row.get("text") or output_row["id"]) in written:  # an SFT row has no id
+                key = output_row.get("text") or output_row["id"]  # an SFT row has no id
+                if key in written:
                     raise BadInput("there already")
                 written.add(key)
                 file.write(format_json_line(output_row))
@@ -111,12 +112,20 @@ def prepare_data(
                 left_out.add(str(e), place)
             if len(written) == limit:
                 break
+
         if not written:
-            main_reason = "".join(
-                f": {reason} ({left_out.first[reason]})" for reason, _ in left_out.counts.most_common(1)
-            )
-            raise BadInput(f"nothing of {name} ({split}) can be used{main_reason}")
+            message = f"nothing of {name} ({split}) can be used"
+            if left_out.counts:
+                [(reason, _)] = left_out.counts.most_common(1)
+                message += f": {reason} ({left_out.first[reason]})"
+            raise BadInput(message)
     return PreparedData(len(written), left_out, format, further_tests.missing)
+
+
+def _choose_format(data: DataSet, split: str) -> Format:
+    if split in data.for_evaluation or data.withholds_answers:
+        return "prompts"
+    return "sft" if data.has_answers or data.sft_rows else "prompts"
 
 
 class FurtherTests:
@@ -128,8 +137,8 @@ class FurtherTests:
         self._split = split
         self._input = input
         self._is_wanted = wanted
-        self._open = ""
-        self._found: dict[str, list[Row]] = {}
+        self._loaded_file = ""
+        self._tests_by_problem: dict[str, list[Row]] = {}
 
     def add_tests(self, row: Row) -> Row:
         """Return the row with its further tests, if they are wanted. Raises BadInput if their file is missing."""
@@ -140,25 +149,29 @@ class FurtherTests:
             self.missing += 1
             return row
 
-        if name != self._open:
-            self._open = ""
-            self._found = {}
-            for _, case in read_rows(self._file(name), "file of tests"):
+        if name != self._loaded_file:
+            self._loaded_file = ""
+            self._tests_by_problem = {}
+            for _, case in read_rows(self._find_file(name), "file of tests"):
                 stdio_case = {"input": case["input"], "output": case["output"]}
-                self._found.setdefault(str(case["problem_id"]), []).append(stdio_case)
-            self._open = name
-        return {**row, "official_tests": [*(row["official_tests"] or []), *self._found.get(str(row["id"]), [])]}
+                self._tests_by_problem.setdefault(str(case["problem_id"]), []).append(stdio_case)
+            self._loaded_file = name
 
-    def _file(self, name: str) -> Path:
+        own_tests = row["official_tests"] or []
+        further_tests = self._tests_by_problem.get(str(row["id"]), [])
+        return {**row, "official_tests": [*own_tests, *further_tests]}
+
+    def _find_file(self, name: str) -> Path:
         source = self._rows.source(self._split)
         if self._input is None:
             return fetch_file(replace(source, files=(name,)), name)
+
         input_path = paths.find_input(self._input, "input")
         folder = input_path if input_path.is_dir() else input_path.parent
-        file = next((parent / name for parent in (folder, folder.parent) if (parent / name).is_file()), None)
-        if file is None:
-            raise BadInput(f"{folder} has no {name}, which --all-tests needs: download it from {source.repo}")
-        return file
+        for file in (folder / name, folder.parent / name):
+            if file.is_file():
+                return file
+        raise BadInput(f"{folder} has no {name}, which --all-tests needs: download it from {source.repo}")
 
 
 def tasks(
@@ -224,7 +237,8 @@ def _read_usable_rows(
 ) -> Iterator[tuple[str, Path, Row]]:
     """Yield the rows that can be used, each with its place and the folder of its file."""
     for place, file, row in _read_rows(data, split, input):
-        if input and (row_split := _find_split(data, row, file)) not in (None, split):
+        row_split = _find_split(data, row, file) if input else None
+        if row_split not in (None, split):
             left_out.add(f"of the split {row_split}, and --split is {split}", place)
             continue
         try:
@@ -239,8 +253,16 @@ def _read_usable_rows(
 
 def _find_split(data: DataSet, row: Row, file: Path) -> str | None:
     """Find the split of a row from --input: by the set's own rule, the row's `split`, or the file's name."""
-    candidates = (row.get("split"), re.split(r"[-.]", file.name)[0]) if "train" in data.splits else ()
-    return data.find_split(row) or next((name for name in candidates if name in (*data.splits,)), None)
+    if split := data.find_split(row):
+        return split
+    if "train" not in data.splits:
+        return None
+
+    file_prefix = re.split(r"[-.]", file.name)[0]
+    for name in (row.get("split"), file_prefix):
+        if isinstance(name, str) and name in data.splits:
+            return name
+    return None
 
 
 def _make_prompt_row(

@@ -236,13 +236,11 @@ def _find_columns(rows: Sequence[Row], tables: Iterable[str], file: Path) -> _Co
 
     # Go by the headings first.
     questions = _find_headed_questions(cells)
-    unassigned = [name for name in cells if cells[name] and name not in (*questions, *_ID_HEADINGS, *_TASK_FIELDS)]
+    assigned = {*questions, *_ID_HEADINGS, *_TASK_FIELDS}
+    unassigned = [name for name in cells if cells[name] and name not in assigned]
     hints = [name for name in unassigned if _HINT_HEADING.fullmatch(name)]
 
-    # A column holds queries if a third of its cells look like one.
-    queries = [
-        name for name in unassigned if name not in hints and 3 * sum(map(_is_query, cells[name])) >= len(cells[name])
-    ]
+    queries = [name for name in unassigned if name not in hints and _holds_queries(cells[name])]
     if not questions and queries == unassigned:  # a question may begin with "Select"
         queries = _narrow(queries, cells, lambda cell: any(table.lower() in cell.lower() for table in tables))
     if not queries:
@@ -260,11 +258,17 @@ def _find_columns(rows: Sequence[Row], tables: Iterable[str], file: Path) -> _Co
     hints = [name for name in hints if name not in questions]
 
     roles = {"questions": questions, "queries": references, "hints": hints}
-    log.info("%s: %s", file, ", ".join(f"{role} from {_join(names)}" for role, names in roles.items() if names))
+    sources = [f"{role} from {_join(names)}" for role, names in roles.items() if names]
+    log.info("%s: %s", file, ", ".join(sources))
     unused = [name for name in unassigned if name not in (*questions, *hints)]
     if unused:
         log.warning("%s: the model does not see %s; it would under the heading 'hint'", file, _join(unused))
     return _Columns(questions[0], references, hints)
+
+
+def _holds_queries(column: Sequence[object]) -> bool:
+    """Whether at least a third of the cells look like a query."""
+    return 3 * sum(map(_is_query, column)) >= len(column)
 
 
 def _find_headed_questions(cells: _FilledCells) -> list[str]:
@@ -291,8 +295,12 @@ def _guess_questions(unassigned: list[str], hints: list[str], cells: _FilledCell
 
 def _narrow(names: list[str], cells: _FilledCells, test: Callable[[str], bool]) -> list[str]:
     """Keep the columns in which at least half of the cells pass the test. If there are none, keep all."""
-    passing = [name for name in names if 2 * sum(test(str(cell)) for cell in cells[name]) >= len(cells[name])]
-    return passing or names
+    kept = []
+    for name in names:
+        passing = sum(test(str(cell)) for cell in cells[name])
+        if 2 * passing >= len(cells[name]):
+            kept.append(name)
+    return kept or names
 
 
 def _choose_references(queries: Sequence[str], file: Path) -> list[str]:

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.records import LineRepair, Task
 from haloforge.data.hub import fetch_pinned_files
-from haloforge.data.likeness import group_alike
+from haloforge.data.likeness import group_near_duplicates
 from haloforge.data.repair_prompts import write_prompt
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.line_repairs import KIND, straighten_quotes
@@ -124,7 +124,7 @@ def _list_distinct_repairs(submissions: Sequence[_Submission]) -> list[tuple[str
 
     So neither these splits nor those that a run draws from `train` have such a pair on both sides.
     """
-    groups = group_alike([submission.broken for submission in submissions])
+    groups = group_near_duplicates([submission.broken for submission in submissions])
     seen_groups: set[int] = set()
     seen_lines: set[tuple[str, ...]] = set()
     distinct = []
@@ -148,11 +148,10 @@ def _find_repair(submission: _Submission) -> LineRepair | None:
     if len(before) != len(after):
         return None
 
-    changed = [
-        index
-        for index, (old, new) in enumerate(zip(before, after, strict=True))
-        if old != new and split_tokens(old) != split_tokens(new)
-    ]
+    changed = []
+    for index, (old, new) in enumerate(zip(before, after, strict=True)):
+        if old != new and split_tokens(old) != split_tokens(new):
+            changed.append(index)
     if len(changed) != 1:
         return None
 

@@ -49,10 +49,9 @@ def split_mined_rows(
         parts = _move_functions(tasks, parts, target_counts, seed)
 
     shown = ShownCode(task.text for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
-    parts = [
-        LEFT_OUT if part != TRAINING and shown.has(_find_answer(task)) else part
-        for task, part in zip(tasks, parts, strict=True)
-    ]
+    for index, task in enumerate(tasks):
+        if parts[index] != TRAINING and shown.has(_find_answer(task)):
+            parts[index] = LEFT_OUT
 
     for part, size in sizes.items():
         parts = _trim_part(tasks, parts, part, size, seed)
@@ -74,7 +73,8 @@ def _move_functions(
 
     budget = MAX_MOVED_TASKS * task_counts.total()
     candidates = random.Random(seed).sample(sorted(task_counts), len(task_counts))
-    for moves_left in range(min(missing, int(MAX_MOVED_FUNCTIONS * len(task_counts))), 0, -1):
+    moves = min(missing, int(MAX_MOVED_FUNCTIONS * len(task_counts)))
+    for moves_left in range(moves, 0, -1):
         cheapest = sorted(task_counts[family] for family in candidates)[:moves_left]
         fair_size = min(budget - sum(cheapest[:-1]), 2 * budget / moves_left)  # leaves enough for the later moves
         max_size = min(budget, max(cheapest[0], fair_size))
@@ -82,8 +82,9 @@ def _move_functions(
         if family is None:
             break
 
-        part_of[family] = min(target_counts, key=lambda part: function_counts[part] / max(1, target_counts[part]))
-        function_counts[part_of[family]] += 1
+        emptiest_part = min(target_counts, key=lambda part: function_counts[part] / max(1, target_counts[part]))
+        part_of[family] = emptiest_part
+        function_counts[emptiest_part] += 1
         budget -= task_counts[family]
         candidates.remove(family)
     return [part_of[task.family] for task in tasks]
@@ -106,9 +107,12 @@ def _trim_part(tasks: Sequence[Task], parts: Sequence[int], trimmed: int, size: 
 def _find_answer(task: Task) -> str:
     """Return the task's reference, or only its body if it is a whole function."""
     lines = (task.reference or "").rstrip().split("\n")
-    place = task.place
-    if place and len(lines) > place.lines[1] - place.lines[0] + 1:
-        lines = lines[place.body[0] - place.first : place.body[1] - place.first + 1]
+    if place := task.place:
+        start, end = place.lines
+        is_whole_function = len(lines) > end - start + 1
+        if is_whole_function:
+            body_start, body_end = place.body
+            lines = lines[body_start - place.first : body_end - place.first + 1]
     return "\n".join(lines)
 
 

@@ -11,7 +11,7 @@ from statistics import quantiles
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.data.files import extract_question, read_all_rows
-from haloforge.data.likeness import group_alike
+from haloforge.data.likeness import group_near_duplicates
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.tasks.files import Row, log_progress
@@ -37,29 +37,39 @@ def describe_file(path: Path) -> Iterator[str]:
 
     yield f"rows: {len(rows)}"
     if tasks:
-        yield f"prompts: {len(tasks)}; tests: {_counts(task.tests_kind for task in tasks)}"
-        for name, count in Counter(task.graded_as or task.origin.set_name for task in tasks).most_common():
-            grader = get_profile(name).grader
-            yield f"profile: {name or 'none'} {count}" + (f"; rules of {grader}" if grader else "")
-        yield f"languages: {_counts(' or '.join(languages_of([task])) or 'none' for task in tasks)}"
-        cases = [len(task.cases) for task in tasks if task.cases]
-        if cases:
-            yield f"test cases of a prompt: {_format_range(cases)}"
-        yield f"with a right answer: {sum(add_solution(task).reference is not None for task in tasks)}"
-
+        yield from _describe_tasks(tasks)
     if answers:
         lengths = [len(answer.completion) for answer in answers]
         yield f"answers to learn: {len(answers)}, characters: {_format_range(lengths)}"
-    if images := sum(len(task.images) for task in tasks):
+    images = sum(len(task.images) for task in tasks)
+    if images:
         yield f"images: {images}"
 
-    texts = [extract_question(row, path.parent) for row in log_progress(rows, f"{path.name}: compared") if not errors]
-    if texts:
+    if not errors:
+        texts = [extract_question(row, path.parent) for row in log_progress(rows, f"{path.name}: compared")]
         if not images:
             yield f"characters of a question: {_format_range([*map(len, texts)])}"
-        yield f"different problems: {len({*group_alike(texts)})}"
+        yield f"different problems: {len({*group_near_duplicates(texts)})}"
     for reason, count in errors.most_common(3):
         yield f"{count} rows cannot be read: {reason}"
+
+
+def _describe_tasks(tasks: list[Task]) -> Iterator[str]:
+    yield f"prompts: {len(tasks)}; tests: {_counts(task.tests_kind for task in tasks)}"
+
+    profiles = Counter(task.graded_as or task.origin.set_name for task in tasks)
+    for name, count in profiles.most_common():
+        grader = get_profile(name).grader
+        rules = f"; rules of {grader}" if grader else ""
+        yield f"profile: {name or 'none'} {count}{rules}"
+
+    languages = [" or ".join(languages_of([task])) or "none" for task in tasks]
+    yield f"languages: {_counts(languages)}"
+    cases = [len(task.cases) for task in tasks if task.cases]
+    if cases:
+        yield f"test cases of a prompt: {_format_range(cases)}"
+    with_reference = sum(add_solution(task).reference is not None for task in tasks)
+    yield f"with a right answer: {with_reference}"
 
 
 def _read_row(row: Row, folder: Path) -> Task | list[SftRow]:

@@ -56,7 +56,8 @@ def read_split(split: str, folder: Path | None) -> list[Row]:
 
 
 def _read_tasks(file: Path, split: str) -> Iterator[Row]:
-    for number, row in enumerate(csv.DictReader(file.read_text(encoding="utf-8").splitlines(), delimiter="\t")):
+    lines = file.read_text(encoding="utf-8").splitlines()
+    for number, row in enumerate(csv.DictReader(lines, delimiter="\t")):
         pattern = translate(row["regex"])
         positives = row["pos_examples"].split()
         negatives = row["neg_examples"].split()
@@ -80,7 +81,8 @@ def translate(expression: str) -> str:
         if token == ")":
             unclosed.pop()
             continue
-        unclosed[-1].operands.append(term := _Term(token, []))
+        term = _Term(token, [])
+        unclosed[-1].operands.append(term)
         if token.isalpha():
             unclosed.append(term)
     return _write(unclosed[0].operands[0])
@@ -117,8 +119,12 @@ def _write(term: _Term) -> str:
 
 
 def _write_lookahead(term: _Term) -> str:
-    sign, body = ("!", _write(term.operands[0])) if term.name == "not" else ("=", _write(term))
-    return f"(?{sign}{body}$)".replace(".*$)", ")")
+    if term.name == "not":
+        negated = term.operands[0]
+        lookahead = f"(?!{_write(negated)}$)"
+    else:
+        lookahead = f"(?={_write(term)}$)"
+    return lookahead.replace(".*$)", ")")
 
 
 def _list_members(term: _Term) -> str:

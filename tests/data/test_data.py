@@ -19,7 +19,7 @@ import pytest
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.data.audit import audit
-from haloforge.data.likeness import group_alike
+from haloforge.data.likeness import group_near_duplicates
 from haloforge.data.loaders import HumanEvalPlusLoader
 from haloforge.data.mutants import list_mutants
 from haloforge.data.overlap import assign_parts, find_leaks
@@ -247,7 +247,7 @@ def test_texts_that_are_alike_are_on_one_side(data, tmp_path):
     texts = [" ".join([*words[n % 7 :], f"then add {n // 7}"]) for n in range(70)] + [
         f"print {n} squares" for n in range(70)
     ]
-    groups = group_alike(texts)
+    groups = group_near_duplicates(texts)
     assert groups[0] == groups[7] != groups[70]
     parts = assign_parts(texts, [0.7, 0.3], seed=1)
     assert len({(group, part) for group, part in zip(groups, parts, strict=True)}) == len({*groups})

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from haloforge.config import RaftConfig
 from haloforge.data.files import find_leaking_rows
-from haloforge.data.likeness import group_alike
+from haloforge.data.likeness import group_near_duplicates
 from haloforge.data.overlap import assign_parts, find_leaks
 from haloforge.data.prepare import tasks
 from haloforge.jobs.preparation.leaks import drop_leaks
@@ -47,7 +47,7 @@ def test_a_task_is_known_in_any_spelling_and_an_unlike_one_is_not(opening, end, 
         texts = [spell(text) for text in texts]
     found = find_leaks(texts, [("measured", opening + end)])
     assert [(leak.text_index, leak.reason == "the same text") for leak in found] == [(0, True), (1, False)]
-    assert group_alike([opening + end, *texts]) == [0, 0, 0, 3]
+    assert group_near_duplicates([opening + end, *texts]) == [0, 0, 0, 3]
 
 
 def make_mbpp_row(number):

@@ -13,7 +13,7 @@ from haloforge.model.server.client import CHAT, MESSAGES, Client
 from haloforge.model.server.quirks import Quirks
 from haloforge.model.server.replies import Reply
 
-MOST_TOKENS = 16_384
+MAX_REPLY_TOKENS = 16_384
 """The token limit of one reply, including its thought. It is halved for a model that rejects this limit."""
 AT_ONCE = 8
 
@@ -77,7 +77,8 @@ def get_backend(name: str, model: str | None = None, url: str | None = None) -> 
     if name not in SERVICES:
         raise BadInput(f"there is no backend {name!r}; choose one of {', '.join(BACKENDS)}")
     service = SERVICES[name]
-    if not (model := model or service.model):
+    model = model or service.model
+    if not model:
         raise BadInput(f"backend {name} needs the name of a model: --model NAME")
 
     address = parse_address(url or os.environ.get(service.url_variable) or service.url)
@@ -102,7 +103,7 @@ class _ServedBackend(Client):
 
     async def ask(self, system: str, question: str) -> Reply:
         messages = [{"role": "system", "content": system}, {"role": "user", "content": question}]
-        return await self.chat(messages, max_tokens=MOST_TOKENS)
+        return await self.chat(messages, max_tokens=MAX_REPLY_TOKENS)
 
 
 @dataclass
@@ -123,15 +124,15 @@ class Spent:
 
     @property
     def cost(self) -> float:
-        return (self.tokens_in * self.price[0] + self.tokens_out * self.price[1]) / 1e6
+        input_price, output_price = self.price
+        return (self.tokens_in * input_price + self.tokens_out * output_price) / 1e6
 
     @property
     def is_used_up(self) -> bool:
-        return (
-            (self.max_cost is not None and self.cost >= self.max_cost)
-            or (self.max_tokens is not None and self.tokens_in + self.tokens_out >= self.max_tokens)
-            or (self.deadline is not None and self.deadline.seconds_left <= 0)
-        )
+        is_out_of_money = self.max_cost is not None and self.cost >= self.max_cost
+        is_out_of_tokens = self.max_tokens is not None and self.tokens_in + self.tokens_out >= self.max_tokens
+        is_out_of_time = self.deadline is not None and self.deadline.seconds_left <= 0
+        return is_out_of_money or is_out_of_tokens or is_out_of_time
 
     def take(self, reply: Reply) -> None:
         self.tokens_in += reply.tokens_in

@@ -17,7 +17,7 @@ from haloforge.core.ownership import has_rows_with, require_own_file
 from haloforge.data.audit import audit
 from haloforge.data.generating.backends import Backend, Spent
 from haloforge.data.generating.topics import TopicSpec
-from haloforge.data.likeness import MIN_LIKENESS, list_word_runs, measure_likeness
+from haloforge.data.likeness import MIN_SIMILARITY, jaccard_similarity, list_ngrams
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.judge import Judge
 from haloforge.judge.languages import LANGUAGES
@@ -28,7 +28,7 @@ from haloforge.progress.stages import Stage
 
 log = logging.getLogger("haloforge")
 
-CHANGES = 6
+MUTANT_COUNT = 6
 """How many mutants of a solution its tests are run on."""
 MIN_TEST_SCORE = 0.7
 """The share of wrong answers that the tests must reject. They must also reject every stock cheat."""
@@ -37,7 +37,7 @@ _PART_HEADING = re.compile(r"^#{1,4}[ \t]*\**(Task|Solution|Tests?)\**:?[ \t]*$"
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class TaskRequest:
     """The request for one task."""
 
     name: str
@@ -94,16 +94,16 @@ class TrainingDataGenerator:
         self.judge.verifier.prepare([self.spec.language])
         return asyncio.run(self._generate(Path(path)))
 
-    def wishes(self) -> list[Wish]:
+    def wishes(self) -> list[TaskRequest]:
         """Return a request for each task of the topic. The categories take turns, so that a prefix covers them all."""
         spec = self.spec
         levels = itertools.cycle(spec.complexity_levels)
-        rounds = [(number, next(levels)) for number in range(spec.examples_per_category)]
-        return [
-            Wish(f"{spec.name}/{category}/{number}", category, level)
-            for number, level in rounds
-            for category in spec.categories
-        ]
+        requests = []
+        for number in range(spec.examples_per_category):
+            level = next(levels)
+            for category in spec.categories:
+                requests.append(TaskRequest(f"{spec.name}/{category}/{number}", category, level))
+        return requests
 
     async def _generate(self, path: Path) -> Generated:
         kept_file = RowFile(path)
@@ -115,28 +115,30 @@ class TrainingDataGenerator:
         path.parent.mkdir(parents=True, exist_ok=True)
         rows = list(kept_file.read())
         done = {str(row.get("wish")) for row in (*rows, *rejected_file.read())}
-        known_ngrams = [list_word_runs(str(row["prompt"])) for row in rows]
+        known_ngrams = [list_ngrams(str(row["prompt"])) for row in rows]
         generated = Generated(spent=replace(self._budget))
-        wishes = self.wishes()[: self.limit]
-        pending = [wish for wish in wishes if wish.name not in done]
-        stage = Stage("generate", unit="tasks", total=len(wishes), done=len(wishes) - len(pending))
+        requests = self.wishes()[: self.limit]
+        pending = [request for request in requests if request.name not in done]
+        stage = Stage("generate", unit="tasks", total=len(requests), done=len(requests) - len(pending))
         default_system_prompt = f"You write programming exercises in {self.spec.language} for other engineers."
 
-        async def work(wish: Wish) -> None:
+        async def work(request: TaskRequest) -> None:
             if generated.spent.is_used_up:
                 return
-            reply = await self.backend.ask(self.spec.system_prompt or default_system_prompt, self._write_question(wish))
+            reply = await self.backend.ask(
+                self.spec.system_prompt or default_system_prompt, self._write_question(request)
+            )
             generated.spent.take(reply)
             if reply.lacks:  # no usable reply; its row has no "wish", so the next command asks again
                 generated.refused[reply.lacks] += 1
-                rejected_file.append({"asked": wish.name, "reason": reply.problem, "reply": reply.text})
+                rejected_file.append({"asked": request.name, "reason": reply.problem, "reply": reply.text})
                 stage.done += 1
                 return
 
             try:
-                row = await asyncio.to_thread(self._task, reply.text, wish)
-                ngrams = list_word_runs(row["prompt"])
-                if any(measure_likeness(ngrams, other) >= MIN_LIKENESS for other in known_ngrams):
+                row = await asyncio.to_thread(self._task, reply.text, request)
+                ngrams = list_ngrams(row["prompt"])
+                if any(jaccard_similarity(ngrams, other) >= MIN_SIMILARITY for other in known_ngrams):
                     raise BadInput("nearly the same task is there already")
                 known_ngrams.append(ngrams)
                 kept_file.append(row)
@@ -144,7 +146,7 @@ class TrainingDataGenerator:
                 stage.solved += 1
             except BadInput as e:
                 generated.refused[str(e).split(":")[0]] += 1
-                rejected_file.append({"wish": wish.name, "reason": str(e), "reply": reply.text})
+                rejected_file.append({"wish": request.name, "reason": str(e), "reply": reply.text})
             stage.done += 1
 
         try:
@@ -156,10 +158,10 @@ class TrainingDataGenerator:
             log.info("%d tasks kept, %d refused; %s", generated.kept, generated.refused.total(), generated.spent)
         return generated
 
-    def _write_question(self, wish: Wish) -> str:
+    def _write_question(self, request: TaskRequest) -> str:
         return (
-            f"Write one exercise about {wish.category} ({self.spec.description}). Level: {wish.level}. "
-            f"Number {wish.name.rpartition('/')[2]} of a series: choose another subject than the obvious one.\n\n"
+            f"Write one exercise about {request.category} ({self.spec.description}). Level: {request.level}. "
+            f"Number {request.name.rpartition('/')[2]} of a series: choose another subject than the obvious one.\n\n"
             "Answer in exactly three parts, each under its heading:\n\n"
             "### Task\nWhat to write, in plain words, with the exact signature of the function or type, and what "
             "happens in edge cases. It does not mention the tests.\n\n"
@@ -168,11 +170,12 @@ class TrainingDataGenerator:
             f"solutions must fail.\n\n{self.spec.style_guide}"
         ).strip()
 
-    def _task(self, text: str, wish: Wish) -> dict[str, Any]:
+    def _task(self, text: str, request: TaskRequest) -> dict[str, Any]:
         """Parse and audit the task in a reply, and return its row. Raises BadInput with the reason for rejecting it."""
         parts = _split_parts(text)
         language = self.spec.language
-        solution, tests = (extract_code(parts[name], language).code for name in ("solution", "tests"))
+        solution = extract_code(parts["solution"], language).code
+        tests = extract_code(parts["tests"], language).code
         if not parts["task"] or not solution or not tests:
             raise BadInput("the reply has no task, solution and tests under their headings")
 
@@ -185,22 +188,24 @@ class TrainingDataGenerator:
 
         # The solution must pass its tests, and the tests must reject wrong answers.
         task = parse_prompt({"prompt": parts["task"], "language": language, "tests": tests, "reference": solution})
-        (finding,) = audit([task], self.judge, CHANGES)
+        (finding,) = audit([task], self.judge, MUTANT_COUNT)
         verdict = finding.reference
         assert verdict is not None
         if verdict.status != "passed":
             raise BadInput(f"the solution does not pass its tests: {verdict.status}, {verdict.details}")
-        worst = sorted(finding.weaknesses, key=lambda weakness: not weakness.solves_nothing)[:1]
-        if worst and (worst[0].solves_nothing or (finding.score or 0.0) < MIN_TEST_SCORE):
-            raise BadInput(f"the tests are weak: they accept a wrong answer ({worst[0].description})")
+        accepted_cheats = [weakness for weakness in finding.weaknesses if weakness.solves_nothing]
+        has_low_score = finding.score is not None and finding.score < MIN_TEST_SCORE
+        if accepted_cheats or has_low_score:
+            worst = (accepted_cheats or finding.weaknesses)[0]
+            raise BadInput(f"the tests are weak: they accept a wrong answer ({worst.description})")
 
         metadata = {
             "source": self.backend.model,
             "topic": self.spec.name,
-            "category": wish.category,
-            "level": wish.level,
+            "category": request.category,
+            "level": request.level,
         }
-        return {**metadata, "wish": wish.name, "test_score": finding.score, **format_prompt_row(task)}
+        return {**metadata, "wish": request.name, "test_score": finding.score, **format_prompt_row(task)}
 
 
 def _split_parts(text: str) -> dict[str, str]:

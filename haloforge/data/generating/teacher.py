@@ -7,32 +7,26 @@ task. So hints are built from fixed phrases, and never by redacting a verdict.
 
 from __future__ import annotations
 
-import itertools
 import logging
 import re
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import Self
 
 from haloforge.core import records as r
-from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.errors import RunStopped
 from haloforge.core.files import RowFile
 from haloforge.core.ownership import has_rows_with, require_own_file
-from haloforge.core.records import INFRA_ERROR, PASSED, Answer, SampleRequest, Task, Turn, VerifyResult
+from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Task, Turn, VerifyResult
 from haloforge.data.generating import get_backend
 from haloforge.data.generating.backends import Backend, Spent
+from haloforge.data.generating.local_backend import LocalBackend
 from haloforge.data.overlap import find_leaks
-from haloforge.engine.local import make_local_engine
-from haloforge.engine.settings import EngineSettings
-from haloforge.hardware.packages import require_packages
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.messages import format_messages
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, name_function
-from haloforge.model.checkpoint import find_model, read_context_length, resolve_start_point
-from haloforge.model.server.replies import CUT_OFF, EMPTY, TOO_LONG, Reply
 from haloforge.model.server.workers import run_workers
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
@@ -59,8 +53,6 @@ _CARELESS_ERRORS = re.compile(
     r"\b(?:Name|UnboundLocal|Import|ModuleNotFound|Attribute|Index|Key|ZeroDivision|Recursion)Error\b"
 )
 """The Python exceptions that careless mistakes raise."""
-CONTEXT_TOKENS = 4096
-REPLY_TOKENS = 1024
 
 
 def find_teacher(backend: str, model: str | None, url: str | None) -> Backend:
@@ -76,14 +68,14 @@ def choose_tasks(tasks: Sequence[Task], held_out: Sequence[Task], left_out: Coun
 
     chosen = []
     for index, task in enumerate(tasks):
-        reasons = {
-            "it is held out, or like a task that is": index in leaks or task.family in held_out_functions,
-            "it is for evaluation only": task.origin.is_measured or bool(task.metadata.get(EVALUATION_KEY)),
-            "it has no tests": not task.has_checks,
-            "it has images or earlier turns": bool(task.images) or any(turn.role != "system" for turn in task.before),
-        }
-        if reason := next((reason for reason, applies in reasons.items() if applies), None):
-            left_out[reason] += 1
+        if index in leaks or task.family in held_out_functions:
+            left_out["it is held out, or like a task that is"] += 1
+        elif task.origin.is_measured or task.metadata.get(EVALUATION_KEY):
+            left_out["it is for evaluation only"] += 1
+        elif not task.has_checks:
+            left_out["it has no tests"] += 1
+        elif task.images or any(turn.role != "system" for turn in task.before):
+            left_out["it has images or earlier turns"] += 1
         else:
             chosen.append(name_function(task))
     return chosen
@@ -108,7 +100,8 @@ class Teacher:
         """Ask for the missing answers. Raises BadInput or MissingTool up front, and RunStopped if the service fails."""
         self._judge.check(tasks)
         done, failures = self._read_earlier_results()
-        pending = [task for task in tasks if task.id not in done and len(failures.get(task.id, ())) < TRIES]
+        given_up = {id_ for id_, tries in failures.items() if len(tries) >= TRIES}
+        pending = [task for task in tasks if task.id not in done and task.id not in given_up]
         if not pending:
             return
 
@@ -147,7 +140,8 @@ class Teacher:
 
         # Failures without a `hint` are from a version that showed the teacher the whole verdict.
         without_hint = {row["id"] for row in failed if "hint" not in row}
-        if suspect_ids := [row["id"] for row in rows if row["id"] in without_hint and "tries" not in row]:
+        suspect_ids = [row["id"] for row in rows if row["id"] in without_hint and "tries" not in row]
+        if suspect_ids:
             log.warning(
                 "%d rows of %s (first: %s) are second tries that an earlier version may have told the expected value: "
                 "check them, or delete them to ask again",
@@ -183,7 +177,7 @@ class Teacher:
                 self._rejected.append({"id": task.id, "reason": reply.problem, "reply": reply.text})
                 break
 
-            text = put_in_form(reply.text, task)
+            text = format_as_answer(reply.text, task)
             result = await self._judge.judge_answer(Answer(text, task))
             if result.status == PASSED:
                 self._keep(task, text, reply.thought, tries=len(failures) + 1)
@@ -203,13 +197,17 @@ class Teacher:
     def _keep(self, task: Task, text: str, thought: str, tries: int) -> None:
         messages = format_messages((*task.before, Turn("user", task.text), Turn("assistant", text)))
         row = {"id": task.id, "teacher": self._backend.model, "tries": tries, "messages": messages}
-        row |= {"category": task.metadata.get("category"), "prefill": task.form.prefill} if task.place else {}
-        self._rows.append(row | ({THOUGHT_KEY: thought} if thought else {}))
+        if task.place:
+            row |= {"category": task.metadata.get("category"), "prefill": task.form.prefill}
+        if thought:
+            row[THOUGHT_KEY] = thought
+            self._has_thoughts = True
+
+        self._rows.append(row)
         self.kept += 1
-        self._has_thoughts |= bool(thought)
 
 
-def put_in_form(reply: str, task: Task) -> str:
+def format_as_answer(reply: str, task: Task) -> str:
     """Format the reply as the trained model will give it: for a project task, the prefill and one code block."""
     prefill = task.form.prefill
     reply = reply.strip()
@@ -229,7 +227,9 @@ def make_hint(result: VerifyResult, task: Task) -> str:
     hint = _HINTS.get(result.status, "")
     if result.status == r.COMPILE_ERROR and task.tests_kind == "stdio":  # no tests were compiled, so none can leak
         return f"{hint}\n{(result.error or '')[:FAILURE_CHARACTERS]}".strip()
-    if task.tests_kind == "python" and (exception := _CARELESS_ERRORS.search(describe_failure(result))):
+
+    exception = _CARELESS_ERRORS.search(describe_failure(result))
+    if exception and task.tests_kind == "python":
         is_expected = any(exception[0] in text for text in (task.tests, *task.files.values()))
         return hint if is_expected else f"{hint} It raises {exception[0]}."
     return hint
@@ -243,48 +243,3 @@ def describe_try(reply: str, hint: str) -> str:
 def describe_failure(result: VerifyResult) -> str:
     """Return the whole failure, for people to read. No model may see it."""
     return "\n".join(filter(None, (result.details or result.status, result.error)))[:FAILURE_CHARACTERS]
-
-
-class LocalBackend:
-    """A teacher on this machine, in haloforge's own engine. It decodes greedily and stops after a code block."""
-
-    at_once = 32
-
-    def __init__(self, model: str | None) -> None:
-        """Check the model and the packages without loading anything. Raises BadInput or MissingTool."""
-        if not model:
-            raise BadInput("backend local needs a model: --model FOLDER, or a hub id")
-        require_packages("torch", "transformers", "vllm")
-        self.model = model
-        self._start = resolve_start_point(find_model(model))
-        if self._start.adapter_dir:
-            raise BadInput(f"{model} is an adapter: make a full model of it with `haloforge export`")
-        context = min(CONTEXT_TOKENS, read_context_length(self._start.base_dir) or CONTEXT_TOKENS)
-        self._reply_tokens = min(REPLY_TOKENS, context // 2)
-        self._numbers = itertools.count()
-        self._engine = make_local_engine(
-            EngineSettings(self._start.base_dir, max_model_len=context, max_num_seqs=self.at_once, stop=("\n```\n",))
-        )
-
-    async def __aenter__(self) -> Self:
-        self._start.fetch_weights()
-        await self._engine.start()
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self._engine.close()
-
-    async def ask(self, system: str, question: str) -> Reply:
-        name = str(next(self._numbers))
-        task = Task(name, question, before=(Turn("system", system),))
-        try:
-            sample = await self._engine.sample(SampleRequest(name, task, 0, 0, 0, 0.0, self._reply_tokens))
-        except BadInput:  # the question leaves no room for a reply
-            return Reply("", 0, 0, TOO_LONG)
-
-        lacks = None
-        if sample.finish_reason == "length":
-            lacks = CUT_OFF
-        elif not sample.text.strip():
-            lacks = EMPTY
-        return Reply(sample.text, len(sample.prompt_token_ids), len(sample.token_ids), lacks)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from haloforge.config.reading import parse_yaml
+from haloforge.config.strict_yaml import parse_yaml
 from haloforge.core.errors import BadInput
 from haloforge.core.texts import read_text
 from haloforge.judge.answers.detect import parse_language
@@ -40,7 +40,8 @@ class TopicSpec:
             raise BadInput(f'topic {self.name!r} names no language; give it "language", such as python')
 
         for key in ("categories", "complexity_levels", "required_patterns", "forbidden_patterns"):
-            if isinstance(value := getattr(self, key), str) and value:
+            value = getattr(self, key)
+            if value and isinstance(value, str):
                 raise BadInput(f"topic {self.name!r}: {key} is {value!r}; expected a list")
             object.__setattr__(self, key, value or ())  # YAML has None for a key without a value
         if not self.categories or not self.complexity_levels:
@@ -99,9 +100,10 @@ def find_topic(name: str) -> TopicSpec:
 
     file = Path(name).expanduser()
     if not name.endswith((".yaml", ".yml")):
-        near = difflib.get_close_matches(name, TOPICS, 1)
+        close_matches = difflib.get_close_matches(name, TOPICS, n=1)
+        suggestion = f"; did you mean {close_matches[0]}?" if close_matches else ""
         raise BadInput(
-            f"there is no topic {name!r}{f'; did you mean {near[0]}?' if near else ''}; choose one of "
+            f"there is no topic {name!r}{suggestion}; choose one of "
             f"{', '.join(TOPICS)}, or name a YAML file (docs/guides/data.md#synthetic-tasks)"
         )
 

@@ -1,12 +1,12 @@
 """Mines tasks from a project, to be judged by its own tests. No model is asked, and nothing leaves the machine.
 
     preparing.py    finds the project's files, parts and environments; recording.py runs its tests, to record which
-                    tests reach which lines
+                    tests reach which lines; passes.py spreads those runs over the cores
     kinds.py        the kinds of tasks, at the places that syntax.py finds
     trials.py       a place becomes a task if the tests notice its mutants (mutating.py, switches.py)
     prompts.py      what the model is shown
     gate.py         the verifier must accept a task's reference, and reject its cheats (cheats.py)
-    output.py       the task file, which the same command resumes
+    output.py       the task file, which the same command resumes; summary.py describes it
 
 haloforge/judge/verifiers/projects judges the answers.
 """
@@ -27,8 +27,9 @@ from haloforge.core.errors import BadInput
 from haloforge.data.mining import preparing
 from haloforge.data.mining.gate import Gate
 from haloforge.data.mining.kinds import EASY_ROUND, KIND_NAMES, LAST_ROUND, ROUNDS
-from haloforge.data.mining.output import Output, describe_mining
+from haloforge.data.mining.output import Output
 from haloforge.data.mining.sources import Sources
+from haloforge.data.mining.summary import describe_mining
 from haloforge.data.mining.syntax import Function
 from haloforge.data.mining.trials import Findings, Refusal, Trials
 from haloforge.data.sets import offer_sets
@@ -87,14 +88,15 @@ def mine_project(
 
         # Resume if the same request was recorded before. Otherwise run the tests first.
         if project := output.find_recorded(unrecorded.notes["request"]):
-            output.go_on(limit)
+            output.resume(limit)
         else:
             with output.open_journal(unrecorded.notes["request"]) as journal:
                 project = preparing.record_project(request, unrecorded, suites, listeners, journal, workers)
             output.store(project)
 
         batches_by_part = [_list_batches(part, Sources(request, project, part)) for part in project.parts]
-        batches = _interleave(batches_by_part, 1 if len(batches_by_part) <= IDLE_PER_WORKER else BATCHES_PER_TURN)
+        batches_per_turn = 1 if len(batches_by_part) <= IDLE_PER_WORKER else BATCHES_PER_TURN
+        batches = _interleave(batches_by_part, batches_per_turn)
         search = _Search(project, output, suites, verifier, options.test_seconds, limit)
 
         if not limit:

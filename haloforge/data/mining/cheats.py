@@ -31,7 +31,9 @@ def list_cheats(file: SourceFile, function: Function, lines: tuple[int, int]) ->
     """Return stubs and constants for these lines, and for the whole body, since any answer may be a whole function."""
     failing, *returning = _list_trivial_bodies(file, function)
 
-    spots = [spot for spot in file.list_spots(function) if spot.lines == lines and lines != function.body]
+    spots = []
+    if lines != function.body:
+        spots = [spot for spot in file.list_spots(function) if spot.lines == lines]
     spot_cheats = [stub for spot in spots for stub in list_stub_spots(file, spot)]
     if any(spot.node.type == "return_statement" for spot in spots):
         indentation = file.read_indentation(lines[0])
@@ -149,7 +151,9 @@ def _find_expected(call: Node) -> str:
     node = call
     while node.parent and node.parent.parent:
         for sibling in node.parent.named_children:
-            if sibling != node and (literal := _find_literal(sibling)):
+            if sibling == node:
+                continue
+            if literal := _find_literal(sibling):
                 return read_node(literal)
         node = node.parent
 

@@ -43,8 +43,10 @@ class Gate:
     def find_fault(self, task: Task, shortcut: Shortcut | None = None) -> str:
         """Return the task's first fault, or "". The cheapest checks come first."""
         place, file, function = _locate(task)
-        is_long_body = task.metadata.get("category") == "function" and place.body[1] - place.body[0] >= MAX_SPOT_LINES
-        if is_long_body and "\n\n```" not in task.text and not file.has_description(function):
+        body_start, body_end = place.body
+        is_long_body = task.metadata.get("category") == "function" and body_end - body_start >= MAX_SPOT_LINES
+        shows_usage = "\n\n```" in task.text  # a second code block, with a test or a caller
+        if is_long_body and not shows_usage and not file.has_description(function):
             return EXPLAINS_NOTHING
 
         if fault := self.find_cheat(task, shortcut):
@@ -56,8 +58,9 @@ class Gate:
 
         # If the tests fail once the strings that the prompt hides are garbled, an answer would have to guess them.
         garbled = garble_unshown_texts(file, function, place.lines, task.text)
-        status = self._try(task, garbled, shortcut) if garbled else r.PASSED
-        return self._try_references(task) if status in (r.PASSED, r.COMPILE_ERROR) else DEMANDS_TEXT
+        if garbled and self._try(task, garbled, shortcut) not in (r.PASSED, r.COMPILE_ERROR):
+            return DEMANDS_TEXT
+        return self._try_references(task)
 
     def find_cheat(self, task: Task, shortcut: Shortcut | None = None) -> str:
         """Return the fault if the answer can be copied, or a stub or a constant passes."""
@@ -71,21 +74,28 @@ class Gate:
 
     def _try_references(self, task: Task) -> str:
         """Verify the reference as it is stored, and in chat replies as the bare lines and as the whole function."""
-        place, file, _ = _locate(task)
-        function_lines = (place.first, place.body[1] + (file.language != "python"))
-        blocks = [fence_code(file.language, file.read_lines(lines)) for lines in (place.lines, function_lines)]
-        for text in (task.reference or "", *(f"Here is the code:\n\n{block}\n\nThat should work." for block in blocks)):
-            if not (verdict := self._judge(Answer(text, task))).success:
+        place, file, function = _locate(task)
+        answers = [task.reference or ""]
+        for lines in (place.lines, file.find_whole_lines(function)):
+            block = fence_code(file.language, file.read_lines(lines))
+            answers.append(f"Here is the code:\n\n{block}\n\nThat should work.")
+
+        for text in answers:
+            verdict = self._judge(Answer(text, task))
+            if not verdict.success:
                 return f"{REFUSES_REFERENCE}: {verdict.error or verdict.details}"
         return ""
 
     def _try(self, task: Task, mutant: Mutation, shortcut: Shortcut | None) -> str:
-        if shortcut and (status := shortcut(mutant)):
+        status = shortcut(mutant) if shortcut else None
+        if status:
             return status
+
         # An answer cannot be empty, but a stub can. So submit the whole body with the mutant spliced in.
         place, file, function = _locate(task)
         body = "\n".join(file.splice_body(function, mutant.lines, mutant.text))
-        return self._judge(Answer(body, replace(task, place=replace(place, lines=place.body)), True)).status
+        whole_body_task = replace(task, place=replace(place, lines=place.body))
+        return self._judge(Answer(body, whole_body_task, as_it_stands=True)).status
 
     def _judge(self, answer: Answer) -> VerifyResult:
         """Verify an answer, or reuse the verdict on the same code under the same tests. Raises MissingTool."""
@@ -102,7 +112,7 @@ def _locate(task: Task) -> tuple[Place, SourceFile, Function]:
     place = task.place
     assert place is not None
     file = _parse(place.project, place.path, task.language or "python")
-    return place, file, Function(place.path, place.function, place.first, place.body, ())
+    return place, file, Function(place.path, place.function, place.first, place.body, scopes=())
 
 
 @lru_cache(maxsize=16)

@@ -42,28 +42,28 @@ class Kind:
 
 KINDS = (
     Kind(
-        "function",
-        "The function `{function}` in `{path}` of the {language} project {project} has lost its body. Write the whole "
-        "function, with the same signature.",
-        "",
-        "{fence}\n{head}",
-        lambda spot, function: spot is None and function.body[1] - function.body[0] < MAX_FUNCTION_LINES,
+        name="function",
+        request="The function `{function}` in `{path}` of the {language} project {project} "
+        "has lost its body. Write the whole function, with the same signature.",
+        mark="",
+        prefill="{fence}\n{head}",
+        takes=lambda spot, function: spot is None and function.body[1] - function.body[0] < MAX_FUNCTION_LINES,
     ),
     Kind(
-        GAP_KIND,
-        "In the function `{function}` in `{path}` of the {language} project {project}, some code is missing. Write "
-        f"only the code that belongs in place of the comment {GAP_MARK}.",
-        GAP_MARK,
-        "The {unit} after `{before}` should be:\n\n{fence}\n",
-        lambda spot, function: spot is not None and not spot.is_condition and spot.lines != function.body,
+        name=GAP_KIND,
+        request="In the function `{function}` in `{path}` of the {language} project {project}, "
+        f"some code is missing. Write only the code that belongs in place of the comment {GAP_MARK}.",
+        mark=GAP_MARK,
+        prefill="The {unit} after `{before}` should be:\n\n{fence}\n",
+        takes=lambda spot, function: spot is not None and not spot.is_condition and spot.lines != function.body,
     ),
     Kind(
-        "repair",
-        "The function `{function}` in `{path}` of the {language} project {project} has a bug in the code with the "
-        "comment BUG. Write only that code, corrected.",
-        "BUG",
-        "The code `{bug}` is wrong. It should be:\n\n{fence}\n",
-        lambda spot, function: spot is not None and not spot.is_block,
+        name="repair",
+        request="The function `{function}` in `{path}` of the {language} project {project} "
+        "has a bug in the code with the comment BUG. Write only that code, corrected.",
+        mark="BUG",
+        prefill="The code `{bug}` is wrong. It should be:\n\n{fence}\n",
+        takes=lambda spot, function: spot is not None and not spot.is_block,
         shows_bug=True,
         weight=3,
     ),
@@ -98,7 +98,7 @@ class Candidate:
 class Round:
     """One pass over all functions, with limits on the tasks that each function may have at its end."""
 
-    most: float = inf
+    max_tasks: float = inf
     """The maximum number of tasks per function."""
     only_hard: bool = False
     is_weighted: bool = False
@@ -106,11 +106,20 @@ class Round:
 
     def wants(self, candidate: Candidate, made: Sequence[Kind]) -> bool:
         """Whether to try a candidate, given the kinds of the tasks that its function has."""
-        is_full = len(made) >= self.most or (self.is_weighted and made.count(candidate.kind) >= candidate.kind.weight)
-        return not is_full and (candidate.is_hard or not self.only_hard)
+        if len(made) >= self.max_tasks:
+            return False
+        if self.is_weighted and made.count(candidate.kind) >= candidate.kind.weight:
+            return False
+        return candidate.is_hard or not self.only_hard
 
 
-ROUNDS = (Round(1, only_hard=True), Round(1), Round(3, only_hard=True), Round(is_weighted=True), Round())
+ROUNDS = (
+    Round(max_tasks=1, only_hard=True),
+    Round(max_tasks=1),
+    Round(max_tasks=3, only_hard=True),
+    Round(is_weighted=True),
+    Round(),
+)
 """With a task limit, mining runs these rounds in order. Without one, it runs only the last."""
 EASY_ROUND = 3
 """The index in ROUNDS of the round that `--easy` begins with."""
@@ -127,7 +136,8 @@ def list_candidates(
 
     for kind in KINDS:
         if kind.takes(None, function):
-            yield Candidate(kind, function, function.body, [bug for _, bugs in spots_with_bugs for bug in bugs[:2]])
+            body_bugs = [bug for _, bugs in spots_with_bugs for bug in bugs[:2]]
+            yield Candidate(kind, function, function.body, body_bugs)
         for spot, bugs in spots_with_bugs:
             if kind.takes(spot, function) and (bugs or not kind.shows_bug):
                 yield Candidate(kind, function, spot.lines, bugs)

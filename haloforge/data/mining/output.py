@@ -1,4 +1,4 @@
-"""Writes mined tasks row by row, with the stored project and a progress file beside them, and summarises them."""
+"""Writes mined tasks row by row, with the stored project and a progress file beside them."""
 
 from __future__ import annotations
 
@@ -7,28 +7,23 @@ import shutil
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from os.path import commonpath, dirname, exists
 from pathlib import Path
 from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import FileLock, LockHeld, RowFile, stop_on_write_error
 from haloforge.core.ownership import has_only_rows, require_own_file
-from haloforge.core.paths import format_path
 from haloforge.core.records import Task
 from haloforge.data.mining.kinds import EASY_ROUND, KIND_NAMES, LAST_ROUND
-from haloforge.data.mining.preparing import name_part
 from haloforge.data.mining.trials import Refusal
 from haloforge.data.reasons import Reasons
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.places import rebase_project
 from haloforge.judge.tasks.prompts import format_prompt_row
-from haloforge.judge.verifiers.projects.stored import Part, Project, read_project, write_project
-from haloforge.judge.verifiers.projects.verifier import TRUST
+from haloforge.judge.verifiers.projects.stored import Project, read_project, write_project
 
 PROGRESS_FILE = "progress.jsonl"
 """Its first row names the stored project and the kinds. Each further row records the progress of one batch."""
-MOST_NAMED = 8
 
 
 class Output:
@@ -85,19 +80,23 @@ class Output:
             raise
         journal.path.unlink(missing_ok=True)
 
-    def go_on(self, limit: int | None) -> None:
+    def resume(self, limit: int | None) -> None:
         """Resume with the existing tasks, or restart if some are missing, there are too many, or the options differ."""
         header, *batches = self._progress.read()
-        is_compatible = header.get("kinds", list(KIND_NAMES)) == self.wanted_kinds
-        is_compatible = is_compatible and (not limit or header.get("easy", self._is_easy) == self._is_easy)
+        has_same_kinds = header.get("kinds", list(KIND_NAMES)) == self.wanted_kinds
+        has_same_order = not limit or header.get("easy", self._is_easy) == self._is_easy
+        is_compatible = has_same_kinds and has_same_order
         for row in self._tasks.read():
-            is_compatible = is_compatible and str((row.get("place") or {}).get("project")).endswith(header["stored"])
+            place = row.get("place") or {}
+            is_compatible &= str(place.get("project")).endswith(header["stored"])
             if is_compatible:
                 self._count(row)
 
         self.done = {row["batch"]: row for row in batches}
-        is_complete = is_compatible and len(self.ids) >= max((row["tasks"] for row in batches), default=0)
-        if not is_complete or len(self.ids) > (limit or len(self.ids)):
+        recorded_count = max((row["tasks"] for row in batches), default=0)
+        lacks_tasks = len(self.ids) < recorded_count
+        exceeds_limit = limit and len(self.ids) > limit
+        if not is_compatible or lacks_tasks or exceeds_limit:
             self._begin(header)
 
     def store(self, project: Project) -> None:
@@ -135,7 +134,7 @@ class Output:
     def end_batch(self, batch: str, last_round: int, refusals: Iterable[Refusal]) -> None:
         """Record how far a batch has come, and add the refusals to those of its earlier rounds."""
         refused = self.get_refused(batch)
-        reasons = _read_reasons(self.done[batch]) if refused else Reasons()
+        reasons = read_reasons(self.done[batch]) if refused else Reasons()
         for refusal in refusals:
             if refusal.id not in refused:
                 refused.add(refusal.id)
@@ -153,9 +152,12 @@ class Output:
         self.done[batch] = row
 
     def list_left_out(self) -> Reasons:
-        rows = list(self.done.values())
-        first = {reason: where for row in reversed(rows) for reason, where in row["first"].items()}
-        return Reasons(sum((Counter(row["counts"]) for row in rows), Counter()), first)
+        left_out = Reasons()
+        for row in self.done.values():
+            left_out.counts += Counter(row["counts"])
+            for reason, where in row["first"].items():
+                left_out.first.setdefault(reason, where)
+        return left_out
 
     def close(self) -> None:
         self._tasks.close()
@@ -174,45 +176,5 @@ def _is_progress(row: Row) -> bool:
     return "stored" in row or "batch" in row
 
 
-def describe_mining(project: Project, output: Output, file: Path) -> list[str]:
-    count = len(output.ids)
-    left_out = output.list_left_out()
-    kinds = ", ".join(f"{kind} {output.kinds[kind]}" for kind in output.wanted_kinds)
-    lines = [f"{count} tasks: {format_path(file)}"]
-    if count:
-        lines += [
-            f"  {kinds}; in {len(output.functions)} functions of {len({path for path, _ in output.functions})} files",
-            f"  trust {TRUST}: {count} of {count} share a process with their tests",
-            f"  the project is stored in {format_path(output.folder)}; keep it beside the tasks",
-        ]
-    for part in project.parts:
-        lines += _describe_part(part, project.notes["dropped"][name_part(part.folder, part.language)])
-    lines += [f"not taken: {name}: {reason}" for name, reason in project.notes["refused"].items()]
-    return lines + [f"left out: {line}" for line in left_out.describe()]
-
-
-def _describe_part(part: Part, dropped: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
-    environment = part.environment
-    by_file = part.setup.get("passing")
-    count = sum(len(by_file[file]) for file in part.tests) if by_file else len(part.tests)
-    yield f"taken: {name_part(part.folder, part.language)}, with {count} tests"
-    yield from (f"  tests dropped: {line}" for line in _read_reasons(dropped).describe())
-
-    prefixes: dict[str, list[str]] = {}
-    for path in environment.shown:
-        prefixes.setdefault(dirname(path), []).append(path)
-    if prefixes:
-        yield f"  environment, read-only: {_name_paths([commonpath(paths) for paths in prefixes.values()])}"
-    if environment.built:
-        yield f"  built or generated, not stored: {', '.join(environment.built)}"
-    if hidden := list(dict.fromkeys(str(Path(path).resolve()) for path in environment.hidden if exists(path))):
-        yield f"  hidden from answers: {_name_paths(hidden)}"
-
-
-def _read_reasons(stored: Mapping[str, Any]) -> Reasons:
+def read_reasons(stored: Mapping[str, Any]) -> Reasons:
     return Reasons(Counter(stored["counts"]), stored["first"])
-
-
-def _name_paths(paths: Sequence[str]) -> str:
-    listed = ", ".join(format_path(Path(path)) for path in paths[:MOST_NAMED])
-    return listed + (f" and {len(paths) - MOST_NAMED} more" if len(paths) > MOST_NAMED else "")

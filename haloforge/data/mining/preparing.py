@@ -12,7 +12,8 @@ from posixpath import basename
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.files import RowFile
-from haloforge.data.mining.recording import Passes, Recording, record_part
+from haloforge.data.mining.passes import Passes
+from haloforge.data.mining.recording import Recording, record_part
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.trials import Findings, Trials
 from haloforge.data.sets import offer_sets
@@ -72,13 +73,7 @@ def open_project(request: Request) -> Project:
     parts = []
     refused = {}
     for folder, language in request.parts:
-        if not (layout.is_inside(f"{request.only}/", folder) or layout.is_inside(folder, request.only)):
-            continue
-        is_member_asked_for = request.only != "." and any(
-            other_folder == request.only and other_language in list_family(language)
-            for other_folder, other_language in request.parts
-        )
-        if folder == "." and is_member_asked_for:
+        if not _is_requested(request, folder, language):
             continue
 
         if language == "go" and folder == "." and "go.mod" not in files:
@@ -103,6 +98,15 @@ def open_project(request: Request) -> Project:
     return Project(request.root.name, files, parts, {"request": request_digest, "refused": refused, "dropped": {}})
 
 
+def _is_requested(request: Request, folder: str, language: str) -> bool:
+    """Whether a part overlaps the requested folder. A workspace's root gives way to a requested member."""
+    if folder == "." and request.only != ".":
+        for member_folder, member_language in request.parts:
+            if member_folder == request.only and member_language in list_family(language):
+                return False
+    return layout.is_inside(f"{request.only}/", folder) or layout.is_inside(folder, request.only)
+
+
 def record_project(
     request: Request, project: Project, suites: SuitePool, listeners: ListenerGroup, journal: RowFile, workers: int
 ) -> Project:
@@ -119,7 +123,8 @@ def record_project(
 
     for part in project.parts:
         name = name_part(part.folder, part.language)
-        stage = Stage(f"run the tests{f' of {name}' if len(project.parts) > 1 else ''}, twice", unit="tests")
+        of_part = f" of {name}" if len(project.parts) > 1 else ""
+        stage = Stage(f"run the tests{of_part}, twice", unit="tests")
         sources = Sources(request, project, part)
         try:
             with listeners.during(stage), suites.borrow(project, part, sandbox.level()) as suite:
@@ -129,7 +134,7 @@ def record_project(
                 _require_reach(part, recording)
                 if part.language == "python":
                     suite.part = part = _note_versions(_keep_imported_files(part, recording.modules))
-                Trials(suite, sources, test_s, "", Findings()).prove_forced_failure()
+                Trials(suite, sources, test_s, stored="", findings=Findings()).check_stub_fails()
         except SuiteBroken as e:
             refused[name] = f"{e}{_advise(request, part, str(e))}"
             continue
@@ -153,10 +158,11 @@ def _note_versions(part: Part) -> Part:
 
 
 def _require_part(request: Request, parts: list[Part], refused: dict[str, str]) -> None:
-    if not parts:
-        reasons = [f"{name}: {reason}" if len(refused) > 1 else reason for name, reason in refused.items()]
-        languages = [language for _, language in request.parts]
-        raise BadInput("\n".join([f"{request.root} gives no tasks: " + "\n".join(reasons), offer_sets(languages)]))
+    if parts:
+        return
+    reasons = "\n".join(f"{name}: {reason}" if len(refused) > 1 else reason for name, reason in refused.items())
+    languages = [language for _, language in request.parts]
+    raise BadInput(f"{request.root} gives no tasks: {reasons}\n{offer_sets(languages)}")
 
 
 def _require_reach(part: Part, recording: Recording) -> None:
@@ -179,8 +185,10 @@ def _advise(request: Request, part: Part, message: str) -> str:
         return ""
 
     name = (missing[1] or missing[2]).rpartition(".")[2]
-    if ignored := [path for path in request.files.ignored if basename(path.rstrip("/")).partition(".")[0] == name]:
-        return f"\ngit ignores {ignored[0]}, so the sandbox does not get it; if it holds no secret, `git add -f` it"
+    for path in request.files.ignored:
+        module = basename(path.rstrip("/")).partition(".")[0]
+        if module == name:
+            return f"\ngit ignores {path}, so the sandbox does not get it; if it holds no secret, `git add -f` it"
 
     interpreter = python.find_interpreter(request, part.folder)
     if interpreter.is_ours:
@@ -191,11 +199,11 @@ def _advise(request: Request, part: Part, message: str) -> str:
 
 def _keep_imported_files(part: Part, modules: set[str]) -> Part:
     """Keep only the built files that the tests import, and plain shared libraries, which those may load."""
-    built = {
-        name: source
-        for name, source in part.environment.built.items()
-        if name in modules or (".so" in name and not re.search(r"\.(?:cpython|pypy|abi3)", name))
-    }
+    built = {}
+    for name, source in part.environment.built.items():
+        is_plain_library = ".so" in name and not re.search(r"\.(?:cpython|pypy|abi3)", name)
+        if name in modules or is_plain_library:
+            built[name] = source
     return replace(part, environment=replace(part.environment, built=built))
 
 
@@ -206,7 +214,8 @@ def _list_copies(project: Project, modules: set[str]) -> Iterator[str]:
         return "/".join(path.split("/")[-2:]) if path.endswith("__init__.py") else basename(path)
 
     def read_lines(path: str) -> set[bytes]:
-        return {line for line in map(bytes.strip, project.files[path][1].splitlines()) if len(line) > 8}
+        _, content = project.files[path]
+        return {line for line in map(bytes.strip, content.splitlines()) if len(line) > 8}
 
     imported: dict[str, list[str]] = {}
     for path in modules & project.files.keys():
@@ -215,5 +224,7 @@ def _list_copies(project: Project, modules: set[str]) -> Iterator[str]:
     for path in project.files.keys() - modules:
         for original in imported.get(name_module(path), ()):
             lines = read_lines(original)
-            if any(line.startswith(b"def ") for line in lines) and 2 * len(lines & read_lines(path)) > len(lines):
+            has_functions = any(line.startswith(b"def ") for line in lines)
+            shared_lines = lines & read_lines(path)
+            if has_functions and 2 * len(shared_lines) > len(lines):
                 yield path

@@ -19,7 +19,7 @@ CHARACTERS_PER_TOKEN = 3
 MAX_TEST_LINES = 24
 FUNCTION_SHARE = 0.7
 """The largest share of the budget that the function may take."""
-ENOUGH_JUDGES = 2
+MIN_REJECTING_TESTS = 2
 """A prompt may show a test's expected values only if at least this many tests notice a wrong answer."""
 MAX_OWNERS = 2
 """If more types than this have a field of the same name, the prompt shows none of them."""
@@ -118,8 +118,8 @@ class Context:
         tests: Sequence[str],
         bug: str = "",
         failure: str = "",
-        judges: int = ENOUGH_JUDGES,
-        noticing: Sequence[str] = (),
+        rejections: int = MIN_REJECTING_TESTS,
+        rejecting: Sequence[str] = (),
     ) -> str:
         """Return the prompt, or "" if not even the place fits the budget.
 
@@ -127,16 +127,16 @@ class Context:
             tests: the ids of some tests that run the place.
             bug: the code of the planted bug.
             failure: the failure message of the first test.
-            judges: how many tests notice a wrong answer, besides the function's doctest. One must stay hidden.
-            noticing: the names of those tests, if `tests` are whole files.
+            rejections: how many tests reject a wrong answer, besides the function's doctest. One must stay hidden.
+            rejecting: the names of those tests, if `tests` are whole files.
         """
         function = candidate.function
         request = self._write_request(file, candidate)
-        shows_expected = judges >= ENOUGH_JUDGES
+        shows_expected = rejections >= MIN_REJECTING_TESTS
 
         # A prompt with a failure shows only the test that failed.
         example_tests = tests[:1] if failure else tests
-        example_names = noticing[:1] if failure else noticing
+        example_names = rejecting[:1] if failure else rejecting
         test_texts = self._list_test_texts(function, example_tests, failure)
         if not test_texts:
             test_texts = self._find_tests_by_title(tests, example_names)
@@ -146,7 +146,7 @@ class Context:
             failure_note = f"A test fails:\n\n{fence_code('', failure)}" if shows_expected else "A test fails."
 
         room = FUNCTION_SHARE * (self._budget - len(request) - len(failure_note))
-        function_text = self._show_function(file, candidate, bug, room, judges)
+        function_text = self._show_function(file, candidate, bug, room, rejections)
         if not function_text:
             return ""
 
@@ -170,10 +170,12 @@ class Context:
         prompt = assemble(taken)
         return prompt if len(prompt) <= self._budget else ""
 
-    def write_prefill(self, file: SourceFile, candidate: Candidate, bug: str = "", judges: int = ENOUGH_JUDGES) -> str:
+    def write_prefill(
+        self, file: SourceFile, candidate: Candidate, bug: str = "", rejections: int = MIN_REJECTING_TESTS
+    ) -> str:
         """Return the start of the answer, which reveals nothing beyond the prompt."""
         room = FUNCTION_SHARE * (self._budget - len(self._write_request(file, candidate)))
-        head = self._show_function(file, candidate, bug, room, judges).split("\n")
+        head = self._show_function(file, candidate, bug, room, rejections).split("\n")
         if candidate.kind.mark:
             mark = f"{self._comment} {candidate.kind.mark}"
             head = list(takewhile(lambda line: not line.endswith(mark), head))
@@ -195,7 +197,7 @@ class Context:
             project=self._project, function=candidate.function.name, path=file.path, language=get_title(self._language)
         )
 
-    def _show_function(self, file: SourceFile, candidate: Candidate, bug: str, room: float, judges: int) -> str:
+    def _show_function(self, file: SourceFile, candidate: Candidate, bug: str, room: float, rejections: int) -> str:
         """Return the function with the place marked. To fit, cut the docstring's end first, then distant lines."""
         function = candidate.function
         body_start, body_end = function.body
@@ -203,7 +205,7 @@ class Context:
         indentation = file.read_indentation(start)
 
         head = self._read_head(file, function)
-        if not judges:
+        if not rejections:
             head = _drop_doctest_outputs(head)
         before = file.lines[body_start - 1 : start - 1]
         after = file.lines[end:body_end]
@@ -216,7 +218,8 @@ class Context:
             if self._language != "python":
                 closing_brace = [file.lines[body_end]]
 
-        excess = sum(len(line) + 1 for line in (*head, *before, *place, *after, *closing_brace)) - room
+        shown_lines = (*head, *before, *place, *after, *closing_brace)
+        excess = sum(len(line) + 1 for line in shown_lines) - room
 
         # The first lines of the documentation stay, and so does the line that closes it.
         masked_head = mask_literals("\n".join(head), self._language).split("\n")
@@ -283,9 +286,10 @@ class Context:
 
     def _list_meanings(self, name: str, is_member: bool) -> list[_Declared]:
         """Return the declarations that a name may refer to: those of members only if it is used as one."""
-        return [
-            declared for declared in self._declared.get(name, ()) if is_member or not declared.declaration.is_member
-        ]
+        meanings = self._declared.get(name, [])
+        if is_member:
+            return meanings
+        return [declared for declared in meanings if not declared.declaration.is_member]
 
     def _find_definition(self, file: SourceFile, function: Function, name: str, is_member: bool) -> Declaration | None:
         """Return the last definition of a name in the function's file and scope, or else the project's only one."""
@@ -318,7 +322,9 @@ class Context:
         texts = []
         for test in tests:
             naming_tests = self.list_naming_tests(test, function)
-            texts += [text for text in naming_tests if not failure or _find_title(text) in failure]
+            if failure:
+                naming_tests = [text for text in naming_tests if _find_title(text) in failure]
+            texts += naming_tests
 
             # If several tests have this name, take the one whose file and classes match most of the test's id.
             without_parameters = test.partition("[")[0]
@@ -421,5 +427,6 @@ def _shorten_test(text: str) -> str:
 
 def fence_code(language: str, code: str) -> str:
     """Wrap code in a fence that is longer than any inside it."""
-    marks = "`" * max([3, *(len(run) + 1 for run in re.findall("`{3,}", code))])
+    longest_inside = max(map(len, re.findall("`{3,}", code)), default=0)
+    marks = "`" * max(3, longest_inside + 1)
     return f"{marks}{language}\n{code}\n{marks}"

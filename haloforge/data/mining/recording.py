@@ -1,15 +1,12 @@
 """Runs a project's unchanged tests to record which pass in the sandbox, how long each takes, and its line coverage.
 
 The tests run twice, the second time in reverse order. A test that fails, hangs or is flaky is dropped, without
-affecting the others. Each pass runs as short jobs on several cores, and each job's result is saved, so Ctrl-C loses
-little.
+affecting the others.
 """
 
 from __future__ import annotations
 
-import queue
 import re
-import threading
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
@@ -17,7 +14,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from haloforge.core import records as r
-from haloforge.core.files import RowFile
+from haloforge.data.mining.passes import Job, Passes
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.switches import REACHED_VARIABLE, Switches
 from haloforge.data.mining.syntax import Function
@@ -30,15 +27,6 @@ from haloforge.judge.verifiers.projects.suites.by_file import REACHED, FileSuite
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 from haloforge.progress.stages import Stage
 
-FIRST_JOB_TESTS = 25
-JOB_S = 5.0
-"""A job's target time."""
-SET_UP_MULTIPLE = 10.0
-"""A job should take at least this multiple of its first test's time, which includes the shared set-up."""
-ALONE_S = 3.0
-"""More workers join only after this many seconds, because each must import the tests first."""
-Job = Callable[[Suite, list[str]], dict[str, Any]]
-"""Runs tests and returns a JSON-serialisable result. Its optional `seconds` lists each test's duration."""
 _NEEDS_SERVER = re.compile(
     r"(?i)connection ?refused|network is unreachable|could not connect|name resolution|gaierror|dial (?:tcp|unix)"
     r"|ConnectionError|ECONNREFUSED|connection (?:failed|to server)|can't connect to"
@@ -49,83 +37,6 @@ FILES_PER_START = 10
 """Test files per start of a Node test runner, which takes longer to start than most files take to run."""
 
 
-class Passes:
-    """Runs passes over the tests of the part `name`, reusing the jobs that an interrupted command left in `journal`."""
-
-    def __init__(self, suite: Suite, journal: RowFile, name: str, workers: int) -> None:
-        self.suites = [suite]
-        """One suite per worker. The first belongs to the caller."""
-        self._journal = journal
-        self._name = name
-        self._workers = workers
-
-    def run(self, what: str, tests: list[str], job: Job, most: int, is_parallel: bool) -> Iterator[dict[str, Any]]:
-        """Run the pass named `what` in jobs of at most `most` tests, and yield each job's result as it ends."""
-        # Replay the jobs that an interrupted command finished.
-        remaining = dict.fromkeys(tests)
-        for row in self._journal.read():
-            if row["pass"] == [self._name, what] and remaining.keys() >= set(row["tests"]):
-                yield row["result"]
-                for test in row["tests"]:
-                    del remaining[test]
-
-        waiting = list(remaining)
-        size = min(most, FIRST_JOB_TESTS)
-        finished_jobs: queue.Queue[tuple[Suite, list[str], Any]] = queue.Queue()
-        idle = self.suites[::-1] if is_parallel else self.suites[:1]
-        running_jobs = 0
-        start_time = time.monotonic()
-        while waiting or running_jobs:
-            # Give the next job to an idle worker, adding a worker if the pass takes long.
-            may_grow = is_parallel and len(self.suites) < self._workers and time.monotonic() - start_time > ALONE_S
-            if waiting and may_grow and not idle:
-                first_suite = self.suites[0]
-                self.suites.append(type(first_suite)(first_suite.project, first_suite.part, first_suite.level))
-                idle.append(self.suites[-1])
-            if waiting and idle:
-                job_tests = waiting[:size]
-                waiting = waiting[size:]
-                running_jobs = running_jobs + 1
-                # A daemon thread, so that Ctrl-C does not wait for a test.
-                threading.Thread(target=_do, args=(job, idle.pop(), job_tests, finished_jobs), daemon=True).start()
-                continue
-
-            # Wait for a job to finish.
-            try:
-                suite, job_tests, result = finished_jobs.get(timeout=ALONE_S)
-            except queue.Empty:
-                continue
-            if isinstance(result, BaseException):
-                for _ in range(running_jobs - 1):  # wait for the other jobs, whose suites are about to be closed
-                    finished_jobs.get()
-                raise result
-
-            idle.append(suite)
-            running_jobs = running_jobs - 1
-            size = min(most, _choose_size(result.get("seconds", []), size))
-            self._journal.append({"pass": [self._name, what], "tests": job_tests, "result": result})
-            yield result
-
-    def close(self) -> None:
-        while len(self.suites) > 1:
-            self.suites.pop().close()
-
-
-def _do(job: Job, suite: Suite, tests: list[str], finished_jobs: queue.Queue[tuple[Suite, list[str], Any]]) -> None:
-    try:
-        finished_jobs.put((suite, tests, job(suite, tests)))
-    except BaseException as e:  # `run` raises it
-        finished_jobs.put((suite, tests, e))
-
-
-def _choose_size(seconds: list[float], previous_size: int) -> int:
-    """Return how many tests the next job should have, from the test durations of the last one."""
-    if len(seconds) < 2:
-        return previous_size
-    seconds_per_test = max(1e-6, sum(seconds[1:]) / len(seconds[1:]))
-    return max(2, int(max(JOB_S, SET_UP_MULTIPLE * seconds[0]) / seconds_per_test))
-
-
 @dataclass(frozen=True)
 class Method:
     """How the tests of a kind of suite are recorded."""
@@ -133,9 +44,9 @@ class Method:
     job: Job
     read: Callable[[dict[str, Any]], Iterable[Recorded]]
     """Extracts the test results from a job's result. It runs in a single thread, also for replayed jobs."""
-    most_tests: int = 1
+    max_tests: int = 1
     """The most tests in one job."""
-    most_untraced: int | None = None
+    max_untraced: int | None = None
     """The most tests in a job of the second pass, which need not record which test reaches a line."""
     is_parallel: bool = True
 
@@ -163,24 +74,28 @@ class Recording:
             between: called between the two passes.
         """
 
-        def run(pass_name: str, pass_tests: list[str], most: int = method.most_tests) -> Iterator[Recorded]:
-            for result in self.passes.run(pass_name, pass_tests, method.job, most, method.is_parallel):
+        def run(pass_name: str, pass_tests: list[str], max_tests: int = method.max_tests) -> Iterator[Recorded]:
+            for result in self.passes.run(pass_name, pass_tests, method.job, max_tests, method.is_parallel):
                 yield from method.read(result)
 
         optional_tests = set(optional)
         self._stage.total = 2 * len(tests)
         self._numbers = {test: number for number, test in enumerate(tests)}
-        failed = {recorded.test: recorded for recorded in run("first", tests) if not self._take(recorded)}
+        failed = {}
+        for recorded in run("first", tests):
+            self._stage.done += 1
+            if recorded.status == r.PASSED:
+                self._add_passing(recorded)
+            else:
+                failed[recorded.test] = recorded
 
         # Retry each failed test alone, because another test may have left bad state behind.
-        to_retry = [
-            test
-            for test, recorded in failed.items()
-            if recorded.status == r.TESTS_FAILED and test not in optional_tests
-        ]
-        for recorded in run("alone", to_retry, most=1):
+        required = [test for test in failed if test not in optional_tests]
+        to_retry = [test for test in required if failed[test].status == r.TESTS_FAILED]
+        for recorded in run("alone", to_retry, max_tests=1):
             failed[recorded.test] = recorded
-            self._take(recorded, counts=False)
+            if recorded.status == r.PASSED:
+                self._add_passing(recorded)
         for test in tests:
             if test not in self._seconds and test not in optional_tests:
                 self.drop(failed[test])
@@ -189,7 +104,7 @@ class Recording:
         first_s = 0.0
         self._stage.total = len(tests) + len(self._seconds)
         passed = [test for test in reversed(tests) if test in self._seconds]
-        for recorded in run("second", passed, method.most_untraced or method.most_tests):
+        for recorded in run("second", passed, method.max_untraced or method.max_tests):
             self._stage.done += 1
             if recorded.status == r.PASSED:
                 first_s = max(first_s, recorded.seconds - self._seconds[recorded.test])
@@ -202,16 +117,13 @@ class Recording:
                     )
         return first_s
 
-    def _take(self, recorded: Recorded, counts: bool = True) -> bool:
-        self._stage.done += counts
-        if recorded.status == r.PASSED:
-            self._seconds[recorded.test] = recorded.seconds
-            bit = 1 << self._numbers[recorded.test]
-            for path, lines in recorded.lines.items():
-                reached = self._reached[path]
-                for line in lines:
-                    reached[line] |= bit
-        return recorded.status == r.PASSED
+    def _add_passing(self, recorded: Recorded) -> None:
+        self._seconds[recorded.test] = recorded.seconds
+        bit = 1 << self._numbers[recorded.test]
+        for path, lines in recorded.lines.items():
+            reached = self._reached[path]
+            for line in lines:
+                reached[line] |= bit
 
     def drop(self, recorded: Recorded) -> None:
         reason = "fail in the sandbox"
@@ -228,9 +140,8 @@ class Recording:
     def complete(self, part: Part, sources: Sources, **setup: object) -> Part:
         """Return the part with its passing tests and their line coverage."""
         tests = [test for test in self._numbers if test in self._seconds]
-        dropped_numbers = sorted(
-            (number for test, number in self._numbers.items() if test not in self._seconds), reverse=True
-        )
+        dropped_numbers = [number for test, number in self._numbers.items() if test not in self._seconds]
+        dropped_numbers.sort(reverse=True)
 
         reach: dict[str, dict[str, str]] = {}
         for path in sorted(self._reached.keys() & set(sources.paths)):
@@ -239,15 +150,21 @@ class Recording:
                 lines_by_mask[bits].append(line)
             merged: dict[str, list[int]] = defaultdict(list)
             for bits, lines in lines_by_mask.items():
-                # Remove each dropped test's bit, and shift the higher bits down.
                 for number in dropped_numbers:
-                    bits = bits >> (number + 1) << number | bits & ((1 << number) - 1)
+                    bits = _remove_bit(bits, number)
                 if bits:
                     merged[f"{bits:x}"] += lines
             reach[path] = {bits: ",".join(map(str, lines)) for bits, lines in merged.items()}
 
         seconds = [round(self._seconds[test], 4) for test in tests]
         return replace(part, tests=tests, seconds=seconds, reach=reach, setup=part.setup | setup)
+
+
+def _remove_bit(bits: int, position: int) -> int:
+    """Remove one bit of a mask, and shift the higher bits down."""
+    higher = bits >> (position + 1)
+    lower = bits & ((1 << position) - 1)
+    return (higher << position) | lower
 
 
 def record_part(suite: Suite, sources: Sources, test_s: float, recording: Recording) -> Part:
@@ -303,24 +220,33 @@ def _record_python(suite: PythonSuite, sources: Sources, test_s: float, recordin
     setup["first_s"] = recording.run_twice(tests, discovery["doctests"], Method(job, read, TESTS_PER_JOB), preload)
 
     recording.modules = {path for event in events for path in event.get("modules", {}).values()}
-    at_import = defaultdict(set)
-    defined_at_import = defaultdict(set)
-    for event in (event for event in events if "functions" in event):
+    setup |= _find_import_time_lines(events, sources)
+    return recording.complete(suite.part, sources, **setup)
+
+
+def _find_import_time_lines(events: list[Event], sources: Sources) -> dict[str, object]:
+    """Return the source lines and the functions that ran while the tests were imported, for `Part.setup`."""
+    at_import: dict[str, set[int]] = defaultdict(set)
+    defined_at_import: dict[str, set[int]] = defaultdict(set)
+    for event in events:
+        if "functions" not in event:
+            continue
         for path, lines in event["lines"].items():
             at_import[path].update(lines)
         for path, line in event["functions"]:
             defined_at_import[path].add(line)
-    setup["at_import"] = {path: sorted(lines) for path, lines in sorted(at_import.items()) if path in sources.paths}
-    setup["defined"] = {
-        path: sorted(lines) for path, lines in sorted(defined_at_import.items()) if path in sources.paths
-    }
-    return recording.complete(suite.part, sources, **setup)
+
+    def select_sources(lines_by_path: dict[str, set[int]]) -> dict[str, list[int]]:
+        return {path: sorted(lines) for path, lines in sorted(lines_by_path.items()) if path in sources.paths}
+
+    return {"at_import": select_sources(at_import), "defined": select_sources(defined_at_import)}
 
 
 def _record_compiled(suite: CompiledSuite, sources: Sources, test_s: float, recording: Recording) -> Part:
     suite.open_builder()
     targets = suite.first_build.binaries
-    for path, message in {path: message for path, _, message in reversed(suite.first_build.errors)}.items():
+    first_errors = {path: message for path, _, message in reversed(suite.first_build.errors)}
+    for path, message in first_errors.items():
         recording.dropped.add("test files do not build", f"{path}: {message}")
 
     switches = Switches({path: sources.parse(path) for path in sources.paths}, dict.fromkeys(sources.functions, ()))
@@ -336,7 +262,8 @@ def _record_compiled(suite: CompiledSuite, sources: Sources, test_s: float, reco
 
     tests = [test for target in targets for test in suite.list_tests(target)]
     # A single worker, because another one would have to build everything again.
-    recording.run_twice(tests, (), Method(job, _read_recorded, is_parallel=False), lambda: None)
+    method = Method(job, _read_recorded, is_parallel=False)
+    recording.run_twice(tests, optional=(), method=method, between=lambda: None)
     return recording.complete(suite.part, sources)
 
 
@@ -382,9 +309,8 @@ def _record_files(suite: FileSuite, sources: Sources, test_s: float, recording: 
         passing[file] = names
         return file_result._replace(status=r.PASSED)
 
-    recording.run_twice(
-        suite.list_test_files(), (), Method(job, read, most_untraced=FILES_PER_START), instrumented.clear
-    )
+    method = Method(job, read, max_untraced=FILES_PER_START)
+    recording.run_twice(suite.list_test_files(), optional=(), method=method, between=instrumented.clear)
     return recording.complete(suite.part, sources, passing=passing)
 
 

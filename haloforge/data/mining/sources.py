@@ -39,7 +39,8 @@ class Sources:
             is_in_part = layout.is_inside(path, folder) and not is_in_nested_part
             is_readable = stat.S_ISREG(mode) and len(content) < MAX_SOURCE_BYTES
             if is_in_part and is_readable and path.endswith(layout.SUFFIXES[language]):
-                self._add(path, layout.is_source(relpath(path, folder), language), layout.is_inside(path, request.only))
+                is_source = layout.is_source(relpath(path, folder), language)
+                self._add(path, is_source, is_wanted=layout.is_inside(path, request.only))
 
     def _add(self, path: str, is_source: bool, is_wanted: bool) -> None:
         try:

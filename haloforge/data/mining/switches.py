@@ -10,13 +10,14 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
 
 from haloforge.data.mining.mutating import Mutation
 from haloforge.data.mining.syntax import Function, SourceFile, read_field
 from haloforge.judge.languages.go.imports import mend_imports
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 
-WRONG_VARIABLE = "HALOFORGE_WRONG"
+MUTANT_VARIABLE = "HALOFORGE_WRONG"
 REACHED_VARIABLE = "HALOFORGE_REACHED"
 MAX_BUILDS = 8
 _RUST = """
@@ -60,8 +61,23 @@ func haloforgeOnFILE(function int) int {
 """
 _GO_IMPORTS = '; import haloforgeos "os"; import haloforgestrconv "strconv"'
 Version = tuple[Function, Mutation]
-_Span = tuple[range, Function, Mutation | None]
-"""A range of lines in a file with switches, and the function and mutant that it belongs to."""
+
+
+class _Span(NamedTuple):
+    """Some lines of a file with switches. A compiler error in them is blamed on this mutant, or else the function."""
+
+    lines: range
+    function: Function
+    mutant: Mutation | None
+
+
+class _SwitchCode(NamedTuple):
+    """The code around a function's mutants. NUMBER in `case_start` stands for the mutant's number."""
+
+    start: str
+    case_start: str
+    case_end: str
+    end: str
 
 
 class Switches:
@@ -74,7 +90,7 @@ class Switches:
         self._kept = {function: number for number, function in enumerate(wanted)}
         self.wanted = dict.fromkeys((function, mutant) for function, mutants in wanted.items() for mutant in mutants)
         self.numbers: dict[Version, int] = {version: number for number, version in enumerate(self.wanted, 1)}
-        """The value of WRONG_VARIABLE for each mutant; after `install`, only for those that compile."""
+        """The value of MUTANT_VARIABLE for each mutant; after `install`, only for those that compile."""
 
     def install(self, suite: CompiledSuite, targets: Collection[str]) -> str:
         """Build, and give the suite the binaries. Return why the build failed, or "".
@@ -131,16 +147,21 @@ class Switches:
             start, end = function.body
             first_line = len(output_lines) + function.first - copied_lines
             output_lines += file.lines[copied_lines : start - 1]
-            switch, case_start, case_end, default = self._describe_switch(file, function, file_number)
-            output_lines[-1] += f" {switch}"
-            brace_line = len(output_lines)
+            switch = self._write_switch(file, function, file_number)
+            output_lines[-1] += f" {switch.start}"
+            head_lines = range(first_line, len(output_lines) + 1)
+
             for mutant, number in versions[function]:
                 body = file.splice_body(function, mutant.lines, mutant.text)
-                spans.append((range(len(output_lines) + 1, len(output_lines) + len(body) + 3), function, mutant))
-                output_lines += [case_start.replace("NUMBER", str(number)), *body, case_end]
-            output_lines[-1] += f" {default}"
-            spans.append((range(first_line, brace_line + 1), function, None))
-            spans.append((range(len(output_lines) + 1, len(output_lines) + end - start + 3), function, None))
+                case_line = len(output_lines) + 1
+                output_lines += [switch.case_start.replace("NUMBER", str(number)), *body, switch.case_end]
+                spans.append(_Span(range(case_line, len(output_lines) + 1), function, mutant))
+            output_lines[-1] += f" {switch.end}"
+
+            # The original body follows, with its closing brace.
+            body_line = len(output_lines) + 1
+            body_lines = range(body_line, body_line + end - start + 2)
+            spans += [_Span(head_lines, function, mutant=None), _Span(body_lines, function, mutant=None)]
             copied_lines = start - 1
 
         text = "\n".join([*output_lines, *file.lines[copied_lines:]])
@@ -151,12 +172,20 @@ class Switches:
             text = re.sub(r"^package\s+\w+", lambda line: line[0] + _GO_IMPORTS, text, count=1, flags=re.M)
         return f"{text}\n{helper.replace('FILE', str(file_number))}", spans
 
-    def _describe_switch(self, file: SourceFile, function: Function, file_number: int) -> tuple[str, str, str, str]:
-        """Return the code that opens the switch, precedes each mutant, follows it, and closes the switch."""
+    def _write_switch(self, file: SourceFile, function: Function, file_number: int) -> _SwitchCode:
         number = self._kept[function]
         if file.language == "rust":
-            module_path = "super::" * sum(bool(re.search(r"\bmod\b", head)) for head in function.scopes) or "self::"
-            return f"match {module_path}haloforge_switch::on({number}) {{", "NUMBER => { return {", "}; }", "_ => {} }"
+            module_depth = sum(bool(re.search(r"\bmod\b", head)) for head in function.scopes)
+            module_path = "super::" * module_depth if module_depth else "self::"
+            return _SwitchCode(
+                start=f"match {module_path}haloforge_switch::on({number}) {{",
+                case_start="NUMBER => { return {",
+                case_end="}; }",
+                end="_ => {} }",
+            )
+
+        start = f"switch haloforgeOn{file_number}({number}) {{"
         result = " ".join(read_field(file.find_node(function), "result").split())
-        before, after = (f"return func() {result} {{", "}()") if result else ("func() {", "}(); return")
-        return f"switch haloforgeOn{file_number}({number}) {{", f"case NUMBER: {before}", after, "};"
+        if result:
+            return _SwitchCode(start, case_start=f"case NUMBER: return func() {result} {{", case_end="}()", end="};")
+        return _SwitchCode(start, case_start="case NUMBER: func() {", case_end="}(); return", end="};")

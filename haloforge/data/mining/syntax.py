@@ -57,7 +57,8 @@ class Function:
     @property
     def public_name(self) -> str:
         """The name that a test is likely to use: for a special method, the name of its class."""
-        return self.name.split(".")[-2] if self.own_name.endswith("__") and "." in self.name else self.own_name
+        is_special_method = self.own_name.endswith("__") and "." in self.name
+        return self.name.split(".")[-2] if is_special_method else self.own_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,10 +76,10 @@ class Declaration:
         first, *lines = self.text.split("\n")
         if len(lines) <= MAX_DECLARATION_LINES:
             return self
+
         names = ["".join(re.findall(r"^\W*(?:pub\S* )?(\w+)", line)) for line in lines[:-1]]
-        kept = sorted(
-            sorted(range(len(names)), key=lambda index: names[index] not in used)[: MAX_DECLARATION_LINES - 2]
-        )
+        used_first = sorted(range(len(names)), key=lambda index: names[index] not in used)
+        kept = sorted(used_first[: MAX_DECLARATION_LINES - 2])
         return replace(self, text="\n".join([first, *(lines[index] for index in kept), "    ...", lines[-1]]))
 
 
@@ -120,7 +121,9 @@ class SourceFile:
         self.grammar = grammar = MINED[language].grammar
         self._functions = (*_FUNCTIONS, *grammar.functions)
         self._scopes = (*_SCOPES, *grammar.scopes)
-        self.root = Parser(load_grammar(grammar.parsers[PurePosixPath(path).suffix])).parse(text.encode()).root_node
+
+        parser = Parser(load_grammar(grammar.parsers[PurePosixPath(path).suffix]))
+        self.root = parser.parse(text.encode()).root_node
         self._items = list(self._list_items(self.root, scopes=(), is_test=False))
         self._spots: dict[Function, list[Spot]] = {}
 
@@ -128,11 +131,17 @@ class SourceFile:
         """Yield the functions that may become tasks, which excludes nested functions and Rust's tests."""
         for node, scopes, is_test in self._items:
             is_wanted = node.type in self._functions and not is_test and self._is_usable(node)
-            if is_wanted and (body := self._find_body(node)):
-                owners = [read_field(scope, "type", "name") for scope in scopes]
-                owners += re.findall(r"(\w+)(?:\[.*\])?\)$", read_field(node, "receiver"))
-                name = ".".join([*(re.sub(r"<.*|'\w+|\bmut\b|\W", "", owner) for owner in owners), self._name(node)])
-                yield Function(self.path, name, self._find_first_line(node), body, tuple(map(self._head, scopes)))
+            body = self._find_body(node) if is_wanted else None
+            if body:
+                heads = tuple(map(self._head, scopes))
+                yield Function(self.path, self._qualify_name(node, scopes), self._find_first_line(node), body, heads)
+
+    def _qualify_name(self, function: Node, scopes: tuple[Node, ...]) -> str:
+        """Prefix a function's name with its scopes or its Go receiver, without generics and lifetimes."""
+        owners = [read_field(scope, "type", "name") for scope in scopes]
+        owners += re.findall(r"(\w+)(?:\[.*\])?\)$", read_field(function, "receiver"))
+        bare_owners = [re.sub(r"<.*|'\w+|\bmut\b|\W", "", owner) for owner in owners]
+        return ".".join([*bare_owners, self._name(function)])
 
     def list_tests(self) -> Iterator[tuple[str, list[str], str]]:
         """Yield (name, names of its file and scopes, source) for each function that may be a test."""
@@ -156,23 +165,18 @@ class SourceFile:
             text = dedent(" " * node.start_point.column + read_node(node))
             heads = tuple(map(self._head, scopes))
             if node.type in _IMPORTS:
-                # Yield each import with the names that it binds. A Go import group is split into single imports.
-                imported = node.named_children[0]
-                go_specs = imported.named_children if imported.type == "import_spec_list" else ()
-                statements = [f"import {read_node(piece)}" for piece in go_specs if "spec" in piece.type]
-                for statement in statements or [text]:
-                    imported_names = re.sub(r"[\w.:]+\s+as\s", "", statement.rpartition("import ")[2])
-                    words = re.findall(r"\w+", re.sub(r'"[^"]*/', "", imported_names))
-                    yield Declaration(frozenset(words), _join_lines(statement), is_import=True)
+                yield from _list_imports(node, text)
             elif node.type in (*self._functions, "class_definition"):
                 is_member = bool(scopes) or node.type == "method_declaration"
                 decorators = self._list_decorators(node)
                 if not any(mark.endswith((".setter", ".deleter")) for mark in decorators):
                     names = frozenset([self._name(node).lstrip("#")])
-                    yield Declaration(
-                        names, "\n".join([*decorators, self._write_outline(node)]), heads, is_member=is_member
-                    )
-            elif self._is_value(node) and (names := self._list_declared_names(node)):
+                    outline = "\n".join([*decorators, self._write_outline(node)])
+                    yield Declaration(names, outline, heads, is_member=is_member)
+            elif self._is_value(node):
+                names = self._list_declared_names(node)
+                if not names:
+                    continue
                 if node.type.endswith("field_definition"):
                     yield Declaration(names, _join_lines(text)[:160], heads, is_member=True)
                 elif not scopes or "=" in text:
@@ -182,12 +186,21 @@ class SourceFile:
         functions = (node for node, _, _ in self._items if node.type in self._functions)
         return next(node for node in functions if self._find_first_line(node) == function.first)
 
+    def find_whole_lines(self, function: Function) -> tuple[int, int]:
+        """Return the function's first and last line, including its signature and any closing brace."""
+        _, body_end = function.body
+        last = body_end if self.language == "python" else body_end + 1
+        return function.first, last
+
     def has_description(self, function: Function) -> bool:
         """Whether the function has a docstring or, outside of Python, a comment above it."""
         if self.language == "python":
-            return self._is_text(self.find_node(function).children[-1].named_children[0])
+            body = self.find_node(function).children[-1]
+            return self._is_text(body.named_children[0])
+
         above = (row.strip() for row in reversed(self.lines[: function.first - 1]))
-        return next((row for row in above if not row.startswith("#[")), "").startswith(("//", "/*", "*"))
+        above_attributes = next((row for row in above if not row.startswith("#[")), "")
+        return above_attributes.startswith(("//", "/*", "*"))
 
     def list_spots(self, function: Function) -> list[Spot]:
         if function not in self._spots:
@@ -199,7 +212,8 @@ class SourceFile:
             if node.type in _STATEMENT_BLOCKS:
                 yield from self._find_statement_spots(node, function)
 
-            if node.type in _CONDITIONAL_NODES and (condition := node.child_by_field_name("condition")):
+            condition = node.child_by_field_name("condition") if node.type in _CONDITIONAL_NODES else None
+            if condition:
                 lines = (node.start_point.row + 1, condition.end_point.row + 1)
                 ends_its_line = re.fullmatch(r"\s*[:{]\s*(?:(?:#|//).*)?", self._read_after(condition))
                 if ends_its_line:
@@ -210,20 +224,22 @@ class SourceFile:
         for statement in block.named_children:
             first = statement.start_point.row + 1
             last = self._find_last_line(statement)
-            is_candidate = (
-                first >= function.body[0] and self._has_own_lines(statement) and not _NO_SPOTS.fullmatch(statement.type)
-            )
-            if is_candidate and last - first < MAX_SPOT_LINES and not self._is_text(statement):
+            if first < function.body[0] or last - first >= MAX_SPOT_LINES:
+                continue
+            is_trivial = _NO_SPOTS.fullmatch(statement.type)
+            if self._has_own_lines(statement) and not is_trivial and not self._is_text(statement):
                 holds_statements = any(inner.type in _STATEMENT_BLOCKS for inner in walk(statement))
                 yield Spot((first, last), statement, is_condition=False, is_block=holds_statements)
 
     def read_lines(self, lines: tuple[int, int]) -> str:
-        return "\n".join(self.lines[lines[0] - 1 : lines[1]])
+        first, last = lines
+        return "\n".join(self.lines[first - 1 : last])
 
     def splice_body(self, function: Function, lines: tuple[int, int], text: str) -> list[str]:
         """Return the lines of the function's body, with `text` in place of some of them."""
         start, end = function.body
-        return [*self.lines[start - 1 : lines[0] - 1], *text.split("\n"), *self.lines[lines[1] : end]]
+        first, last = lines
+        return [*self.lines[start - 1 : first - 1], *text.split("\n"), *self.lines[last:end]]
 
     def read_indentation(self, line: int) -> str:
         """Return the indentation of the first non-empty line at or after `line`."""
@@ -232,11 +248,14 @@ class SourceFile:
 
     def replace_nodes(self, lines: tuple[int, int], *changes: tuple[Node, str]) -> str:
         """Return these lines with some nodes replaced. The changes must be in source order."""
-        rows = [row.encode() for row in self.lines[lines[0] - 1 : lines[1]]]
+        first, last = lines
+        rows = [row.encode() for row in self.lines[first - 1 : last]]
         text = b"\n".join(rows)
         for node, new in reversed(changes):
-            start = sum(len(row) + 1 for row in rows[: node.start_point.row + 1 - lines[0]]) + node.start_point.column
-            text = text[:start] + new.encode() + text[start + node.end_byte - node.start_byte :]
+            rows_above = rows[: node.start_point.row + 1 - first]
+            start = sum(len(row) + 1 for row in rows_above) + node.start_point.column
+            end = start + node.end_byte - node.start_byte
+            text = text[:start] + new.encode() + text[end:]
         return text.decode()
 
     def _list_items(
@@ -253,7 +272,9 @@ class SourceFile:
             is_in_test = is_test or bool(re.search(r"(?<!not\()\b(?:test|bench|rstest|proc_macro\w*)\b", attributes))
             attributes = ""
             yield node, scopes, is_in_test
-            if node.type in self._scopes and (body := node.child_by_field_name("body")):
+
+            body = node.child_by_field_name("body") if node.type in self._scopes else None
+            if body:
                 yield from self._list_items(body, (*scopes, node), is_in_test)
             elif node.type in self.grammar.passages:
                 yield from self._list_items(node, scopes, is_in_test)
@@ -268,18 +289,28 @@ class SourceFile:
             if not body.type.endswith("block"):
                 return None
             beside_braces = self._read_after(body.children[0]) + self._read_before(body.children[-1])
-            lines = (body.start_point.row + 2, body.end_point.row)
-            return lines if not beside_braces.strip() and lines[0] <= lines[1] else None
+            first = body.start_point.row + 2
+            last = body.end_point.row
+            if beside_braces.strip() or first > last:
+                return None
+            return first, last
 
         statements = [child for child in body.named_children if child.type != "comment"]
         if statements and self._is_text(statements[0]):
             del statements[0]  # the docstring
-        if not statements or self._read_before(statements[0]).strip() or read_node(statements[0]) in ("...", "pass"):
+        if not statements:
+            return None
+
+        shares_line = bool(self._read_before(statements[0]).strip())
+        is_placeholder = read_node(statements[0]) in ("...", "pass")
+        if shares_line or is_placeholder:
             return None
         return statements[0].start_point.row + 1, self._find_last_line(statements[-1])
 
     def _find_first_line(self, node: Node) -> int:
-        return (node.parent if node.parent and node.parent.type == "decorated_definition" else node).start_point.row + 1
+        if node.parent and node.parent.type == "decorated_definition":
+            node = node.parent
+        return node.start_point.row + 1
 
     def _find_last_line(self, node: Node) -> int:
         return node.start_point.row + 1 + read_node(node).rstrip().count("\n")
@@ -302,21 +333,28 @@ class SourceFile:
 
     def _name(self, node: Node) -> str:
         """Return the node's name. An anonymous function takes the name that it is assigned to."""
-        if (name := node.child_by_field_name("name")) or node.type not in self.grammar.functions or not node.parent:
+        name = node.child_by_field_name("name")
+        if name or node.type not in self.grammar.functions or not node.parent:
             return read_node(name)
-        return read_field(node.parent, "name", "left", "key", "property").rpartition(".")[2].strip("'\"")
+        target = read_field(node.parent, "name", "left", "key", "property")
+        return target.rpartition(".")[2].strip("'\"")
 
     def _is_value(self, node: Node) -> bool:
         """Whether the node declares a type or constant without a function in it, whose body a prompt would leak."""
-        is_value = node.type in (*_VALUES, *self.grammar.values)
-        return is_value and not (self.grammar.functions and any(inner.type in self._functions for inner in walk(node)))
+        if node.type not in (*_VALUES, *self.grammar.values):
+            return False
+        holds_function = self.grammar.functions and any(inner.type in self._functions for inner in walk(node))
+        return not holds_function
 
     def _head(self, node: Node) -> str:
         """Return the node's text up to its body, on one line."""
         body = node.child_by_field_name("body")
         ends = [child.start_byte for child in node.children if child == body or "comment" in child.type]
-        head = (node.text or b"")[: min(ends, default=node.end_byte) - node.start_byte].decode()
-        return _join_lines(self._read_before(node) + head if node.type in self.grammar.functions else head)
+        length = min(ends, default=node.end_byte) - node.start_byte
+        head = (node.text or b"")[:length].decode()
+        if node.type in self.grammar.functions:
+            head = self._read_before(node) + head
+        return _join_lines(head)
 
     def _list_decorators(self, node: Node) -> list[str]:
         """Return the decorators without arguments, which may change how a function is used, as `@property` does."""
@@ -336,9 +374,15 @@ class SourceFile:
         members = body.named_children if node.type == "class_definition" else []
         inner = [member.child_by_field_name("definition") or member for member in members]
         fields = [text for text in map(read_node, inner) if re.fullmatch(r"\w+: .{,60}", text)][:MAX_DECLARATION_LINES]
-        fields += [f"{self._head(member)} ..." for member in inner if self._name(member) == "__init__"][-1:]
+        constructors = [member for member in inner if self._name(member) == "__init__"]
+        if constructors:
+            fields.append(f"{self._head(constructors[-1])} ...")
 
-        head = self._head(node) + ("" if fields else " ...") + (f"  # {summary}" if summary else "")
+        head = self._head(node)
+        if not fields:
+            head += " ..."
+        if summary:
+            head += f"  # {summary}"
         return "\n    ".join([head, *fields])
 
     def _list_declared_names(self, node: Node) -> frozenset[str]:
@@ -350,6 +394,18 @@ class SourceFile:
         name_nodes = (holder.child_by_field_name("name") or holder.child_by_field_name("left") for holder in holders)
         field = node.child_by_field_name("property")
         return frozenset(read_node(name).lstrip("#") for name in (*name_nodes, field) if name)
+
+
+def _list_imports(node: Node, text: str) -> Iterator[Declaration]:
+    """Yield an import with the names that it binds. A Go import group is split into single imports."""
+    imported = node.named_children[0]
+    go_specs = imported.named_children if imported.type == "import_spec_list" else ()
+    statements = [f"import {read_node(piece)}" for piece in go_specs if "spec" in piece.type]
+
+    for statement in statements or [text]:
+        imported_names = re.sub(r"[\w.:]+\s+as\s", "", statement.rpartition("import ")[2])
+        words = re.findall(r"\w+", re.sub(r'"[^"]*/', "", imported_names))
+        yield Declaration(frozenset(words), _join_lines(statement), is_import=True)
 
 
 def _join_lines(code: str) -> str:

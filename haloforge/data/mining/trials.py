@@ -15,9 +15,9 @@ from haloforge.data.mining.cheats import list_cheats, write_table
 from haloforge.data.mining.gate import ACCEPTS_TABLE, Gate
 from haloforge.data.mining.kinds import Candidate, Round, list_candidates
 from haloforge.data.mining.mutating import Mutation, garble_unshown_texts, list_stub_functions
-from haloforge.data.mining.prompts import ENOUGH_JUDGES
+from haloforge.data.mining.prompts import MIN_REJECTING_TESTS
 from haloforge.data.mining.sources import Sources
-from haloforge.data.mining.switches import WRONG_VARIABLE, Switches
+from haloforge.data.mining.switches import MUTANT_VARIABLE, Switches
 from haloforge.data.mining.syntax import Function
 from haloforge.judge.verifiers.projects.placing import place_answer, replace_lines
 from haloforge.judge.verifiers.projects.suites.base import (
@@ -41,7 +41,19 @@ MIN_TIME_LIMIT_S = 0.3
 TIME_MULTIPLE = 3.0
 MAX_COMPILED_LINES = 120
 """The length limit of a Rust or Go function, because each mutant is a copy of it."""
-PROOF_FUNCTIONS = 5
+MAX_STUBBED_FUNCTIONS = 5
+
+
+class _TestRank(NamedTuple):
+    """A sort key: the test that is likeliest to catch a mutant has the lowest."""
+
+    missed_last_mutant: bool
+    omits_function_name: bool
+    case_number: int
+    """Counts the cases of a parametrised test, so that one case of each comes before any second."""
+    negated_size: int
+    """Prefers the test file with more tests, which `Trials._choose_names` narrows."""
+    seconds: float
 
 
 class Refusal(NamedTuple):
@@ -78,11 +90,15 @@ class Trials:
         self._chosen_names: dict[tuple[Function | str, ...], Sequence[str]] = {}
         """Maps a function and its test files to the tests in those files that its mutants are tried on."""
 
-    def prove_forced_failure(self) -> None:
+    def check_stub_fails(self) -> None:
         """Raise SuiteBroken unless the tests fail when a failing stub is placed like an answer."""
-        reached = [function for function in self._sources.functions if not self._refuse(function, function.body)]
+        reached = [
+            function
+            for function in self._sources.functions
+            if not self._explain_unusable_place(function, function.body)
+        ]
         reached.sort(key=lambda function: -len(self._find_tests(function, function.body)))
-        for function in reached[:PROOF_FUNCTIONS]:
+        for function in reached[:MAX_STUBBED_FUNCTIONS]:
             file = self._sources.parse(function.path)
             failing = list_stub_functions(file, function)[0]
             tests, limit = self._choose_tests(function, function.body)
@@ -124,11 +140,10 @@ class Trials:
                 if is_untried and candidate.kind.name in kinds and round_.wants(candidate, made_kinds[function]):
                     candidates.setdefault(function, []).append(candidate)
 
-        if (
-            isinstance(self._suite, CompiledSuite)
-            and candidates
-            and (build_error := self._build(self._suite, candidates))
-        ):
+        build_error = ""
+        if candidates and isinstance(self._suite, CompiledSuite):
+            build_error = self._build(self._suite, candidates)
+        if build_error:
             reason = "functions whose wrong versions cannot be built"
             for function in candidates:
                 yield Refusal(f"{function.path}:{function.first}", reason, f"{function.name}: {build_error}")
@@ -136,12 +151,13 @@ class Trials:
 
         for function, function_candidates in candidates.items():
             self._last_failed_test = ""
-            if isinstance(self._suite, FileSuite) and not self._refuse(function, function.body):
+            if isinstance(self._suite, FileSuite) and not self._explain_unusable_place(function, function.body):
                 self._choose_names(self._suite, function)
             for candidate in function_candidates:
                 if self._name(candidate) in known or not round_.wants(candidate, made_kinds[function]):
                     continue
-                if isinstance(outcome := self.try_candidate(candidate, gate), Task):
+                outcome = self.try_candidate(candidate, gate)
+                if isinstance(outcome, Task):
                     made_kinds[function].append(candidate.kind)
                     yield outcome
                 else:
@@ -162,7 +178,7 @@ class Trials:
         """Write a task and check it. If the values that its prompt shows suffice to pass, rewrite it without them."""
         function = candidate.function
         shortcut = partial(self._predict_status, candidate.function)
-        if fault := self._refuse(function, candidate.lines):
+        if fault := self._explain_unusable_place(function, candidate.lines):
             return fault
 
         def screen(cheat: Mutation) -> str | None:
@@ -229,12 +245,12 @@ class Trials:
             shown_bug = bug.text
             message = _tidy_message(run.message)
 
-        judges = self._count_judges(function, bug) if shows_values else 0
-        text = self._sources.context.write_prompt(file, candidate, tests, shown_bug, message, judges, run.failures)
-        prefill = self._sources.context.write_prefill(file, candidate, shown_bug, judges)
+        rejections = self._count_rejections(function, bug) if shows_values else 0
+        text = self._sources.context.write_prompt(file, candidate, tests, shown_bug, message, rejections, run.failures)
+        prefill = self._sources.context.write_prefill(file, candidate, shown_bug, rejections)
         return self._make_task(candidate, text, prefill, bug) if text else "places that do not fit --prompt-tokens"
 
-    def _count_judges(self, function: Function, mutant: Mutation) -> int:
+    def _count_rejections(self, function: Function, mutant: Mutation) -> int:
         """Count the tests that reject the mutant, until there are enough. The function's doctest does not count."""
         run = self._run(function, mutant)
         seen = set()
@@ -243,11 +259,17 @@ class Trials:
             return len(run.failures)
 
         # Each run reports one failing test, so run again without the tests that have failed so far.
-        while run.failed and run.status == r.TESTS_FAILED and (name := run.failed.partition("[")[0]) not in seen:
+        while run.failed and run.status == r.TESTS_FAILED:
+            name = run.failed.partition("[")[0]
+            if name in seen:
+                break
             seen.add(name)
-            count += not name.endswith(f".{function.name}")
+            is_own_doctest = name.endswith(f".{function.name}")
+            if not is_own_doctest:
+                count += 1
+
             tests, limit = self._choose_tests(function, mutant.lines, other_than=seen)
-            if tests and count < ENOUGH_JUDGES:
+            if tests and count < MIN_REJECTING_TESTS:
                 run = self._confirm(self._run_tests(function, mutant, tests, limit), limit)
         return count
 
@@ -256,7 +278,11 @@ class Trials:
         file = self._sources.parse(candidate.function.path)
         lines = candidate.lines
         if lines == function.body and not candidate.kind.shows_bug:
-            lines = (function.first, function.body[1] + (self._part.language != "python"))
+            lines = file.find_whole_lines(function)
+
+        metadata = {"source": self._project.name, "category": candidate.kind.name, "trust": TRUST}
+        if candidate.kind.shows_bug:
+            metadata["bug"] = bug.kind
         return Task(
             id=self._name(candidate),
             text=text,
@@ -264,8 +290,7 @@ class Trials:
             tests_kind="project",
             reference=file.read_lines(lines) + "\n",
             place=replace(self._place(function, candidate.lines), prefill=prefill),
-            metadata={"source": self._project.name, "category": candidate.kind.name, "trust": TRUST}
-            | ({"bug": bug.kind} if candidate.kind.shows_bug else {}),
+            metadata=metadata,
         )
 
     def _name(self, candidate: Candidate) -> str:
@@ -279,19 +304,24 @@ class Trials:
         start, end = function.body
         if not self._find_tests(function, function.body):
             return "functions that no test runs"
-        if any(start <= line <= end for line in self._part.setup.get("defined", {}).get(function.path, ())):
+        called_at_import = self._part.setup.get("defined", {}).get(function.path, ())
+        if any(start <= line <= end for line in called_at_import):
             return "functions that run while the tests are imported"
         is_long = isinstance(self._suite, CompiledSuite) and end - start >= MAX_COMPILED_LINES
         return f"functions of more than {MAX_COMPILED_LINES} lines" if is_long else ""
 
-    def _refuse(self, function: Function, lines: tuple[int, int]) -> str:
+    def _explain_unusable_place(self, function: Function, lines: tuple[int, int]) -> str:
         """Return why these lines cannot be verified, or "".
 
         Test processes are forked after the imports, so code that ran during the imports cannot be replaced.
         """
-        if any(lines[0] <= line <= lines[1] for line in self._part.setup.get("at_import", {}).get(function.path, ())):
+        start, end = lines
+        run_at_import = self._part.setup.get("at_import", {}).get(function.path, ())
+        if any(start <= line <= end for line in run_at_import):
             return "places that run while the tests are imported"
-        if not (tests := self._find_tests(function, lines)):
+
+        tests = self._find_tests(function, lines)
+        if not tests:
             return "places that no test runs"
         if sum(self._part.seconds[number] for number in tests) > self._test_s:
             return "places whose tests take more than --test-seconds"
@@ -305,10 +335,6 @@ class Trials:
     ) -> tuple[list[str], TimeLimit]:
         """Choose tests that are likely to catch a mutant, and return them with their time limit.
 
-        First comes the test that caught the last mutant, then those that name the function, then one case of each
-        parametrised test. Ties go to the test file with more tests, which `_choose_names` narrows, and then to the
-        faster test.
-
         Args:
             other_than: the names of tests to leave out, whatever their parameters.
         """
@@ -318,19 +344,20 @@ class Trials:
         ranks = {}
         for number in self._find_tests(function, lines):
             test = part.tests[number]
-            cases_seen[name := test.partition("[")[0]] += 1
+            name = test.partition("[")[0]
+            cases_seen[name] += 1
             if name in other_than:
                 continue
-            is_named = function_word in name.replace("_", "").lower() or self._sources.context.list_naming_tests(
-                test, function
-            )
+
+            is_in_title = function_word in name.replace("_", "").lower()
+            is_named = is_in_title or self._sources.context.list_naming_tests(test, function)
             size = len(part.setup["passing"][test]) if isinstance(self._suite, FileSuite) else 1
-            ranks[number] = (
-                test != self._last_failed_test,
-                not is_named,
-                cases_seen[name],
-                -size,
-                part.seconds[number],
+            ranks[number] = _TestRank(
+                missed_last_mutant=test != self._last_failed_test,
+                omits_function_name=not is_named,
+                case_number=cases_seen[name],
+                negated_size=-size,
+                seconds=part.seconds[number],
             )
 
         chosen = list[int]()
@@ -362,7 +389,8 @@ class Trials:
     def _run(self, function: Function, mutant: Mutation) -> SuiteRun:
         if mutant not in self._runs[function]:
             tests, limit = self._choose_tests(function, mutant.lines)
-            run = self._runs[function][mutant] = self._confirm(self._run_tests(function, mutant, tests, limit), limit)
+            run = self._confirm(self._run_tests(function, mutant, tests, limit), limit)
+            self._runs[function][mutant] = run
             self._last_failed_test = run.failed or self._last_failed_test
         return self._runs[function][mutant]
 
@@ -380,9 +408,12 @@ class Trials:
             return self._suite.run_trial(tests, self._make_edit(function, mutant), limit, names)
         if not isinstance(self._suite, CompiledSuite):
             return self._suite.run(tests, self._make_edit(function, mutant), limit)
-        if self._switches and (number := self._switches.numbers.get((function, mutant))):
-            return self._suite.run_built(tests, limit, {WRONG_VARIABLE: str(number)})[0]
-        return SuiteRun(r.COMPILE_ERROR)
+
+        number = self._switches.numbers.get((function, mutant)) if self._switches else None
+        if not number:
+            return SuiteRun(r.COMPILE_ERROR)
+        run, _ = self._suite.run_built(tests, limit, {MUTANT_VARIABLE: str(number)})
+        return run
 
     def _build(self, suite: CompiledSuite, candidates: dict[Function, list[Candidate]]) -> str:
         """Build the candidates' mutants, all at once. Return why the build failed, or ""."""
@@ -397,8 +428,8 @@ class Trials:
                     continue
 
                 # These mutants depend on the prompt, which may show the tests' expected values or hide them.
-                for judges in (ENOUGH_JUDGES, 0):
-                    text = self._sources.context.write_prompt(file, candidate, tests, judges=judges)
+                for rejections in (MIN_REJECTING_TESTS, 0):
+                    text = self._sources.context.write_prompt(file, candidate, tests, rejections=rejections)
                     garbled = garble_unshown_texts(file, function, candidate.lines, text)
                     mutants[function] += filter(None, [garbled, write_table(file, function, text)])
 
@@ -409,4 +440,5 @@ class Trials:
 
 def _tidy_message(message: str) -> str:
     """Remove Rust and Go line numbers, which the switches shift, and the names of temporary folders."""
-    return re.sub(r"/tmp/[\w.-]+", "/tmp/...", re.sub(r"(\.(?:rs|go)):\d+(?::\d+)?", r"\1", message)).strip()
+    message = re.sub(r"(\.(?:rs|go)):\d+(?::\d+)?", r"\1", message)
+    return re.sub(r"/tmp/[\w.-]+", "/tmp/...", message).strip()

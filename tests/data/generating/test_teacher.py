@@ -9,7 +9,7 @@ import pytest
 from typer.testing import CliRunner
 
 from haloforge.core.records import Place, Task
-from haloforge.data.generating.teacher import put_in_form
+from haloforge.data.generating.teacher import format_as_answer
 from haloforge.trainer.sft_rows import read_sft_rows
 from tests.support.chat_service import make_completion
 from tests.support.cli import app
@@ -195,9 +195,9 @@ def test_a_local_teacher_is_asked_in_our_own_engine(tmp_path):
 )
 def test_an_answer_to_a_projects_task_gets_the_prefill_that_the_student_will_have(reply):
     task = Task("t", "x", "python", place=Place("p", "a.py", "f", 1, (2, 2), (2, 2), "Fixed:\n```python\n"))
-    assert put_in_form(reply, task) == "Fixed:\n```python\nreturn 1\n```"
+    assert format_as_answer(reply, task) == "Fixed:\n```python\nreturn 1\n```"
 
 
 def test_a_whole_function_does_not_get_its_head_twice():
     task = Task("t", "x", "python", place=Place("p", "a.py", "f", 1, (2, 2), (2, 2), '```python\ndef f(n):\n    "A."'))
-    assert put_in_form(f"Here:\n{program('n')}", task) == program("n")
+    assert format_as_answer(f"Here:\n{program('n')}", task) == program("n")

@@ -17,7 +17,7 @@ import pytest
 from typer.testing import CliRunner
 
 from haloforge.core.errors import RunStopped
-from haloforge.data.mining import recording
+from haloforge.data.mining import passes
 from haloforge.judge.judge import Judge
 from haloforge.judge.languages.python.project.suite import PythonSuite
 from haloforge.judge.tasks.prompts import format_prompt_row
@@ -433,7 +433,7 @@ def test_an_interrupted_recording_goes_on_and_two_workers_record_what_one_does(c
     monkeypatch.setattr(PythonSuite, "record", record)
     file = tmp_path / "again.jsonl"
     assert "interrupted" in mine(project, "--limit=1", file=file).said
-    monkeypatch.setattr(recording, "ALONE_S", 0.0)
+    monkeypatch.setattr(passes, "ALONE_S", 0.0)
     again = read_project(mine(project, "--limit=1", "--max-workers=2", file=file).tasks[0].place.project).parts[0]
     assert (again.tests, again.reach) == (alone.tests, alone.reach)
     assert sum(count for _, count in jobs[2:]) == 2 * 61 - jobs[0][1]

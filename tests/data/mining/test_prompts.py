@@ -101,4 +101,4 @@ def test_a_function_that_no_test_names_is_shown_with_a_test_that_notices_its_bug
     )
     context.add_tests(SourceFile("t.js", 'it("runs", () => a());\nit("rejects", () => call());\n', "javascript"))
     candidate = next(list_candidates(file, next(file.list_functions()), bool))
-    assert 'it("rejects"' in context.write_prompt(file, candidate, ["t.js"], noticing=["hooks rejects", "other"])
+    assert 'it("rejects"' in context.write_prompt(file, candidate, ["t.js"], rejecting=["hooks rejects", "other"])

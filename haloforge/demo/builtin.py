@@ -21,6 +21,7 @@ DEMO_LANGUAGES: dict[str, Language] = {
 }
 """The language of each demo, by name prefix."""
 VISION_PREFIX = paths.BUILTIN_PREFIX + "practice_vision/"
+DEMO_PREFIXES = (*DEMO_LANGUAGES, VISION_PREFIX)
 TASK_PREFIXES = (functions.FUNCTIONS_PREFIX, programs.PROGRAMS_PREFIX)
 """The prefixes of the built-in task sets meant for pretrained models, which belong to no demo."""
 
@@ -34,13 +35,7 @@ def find_builtin_demo(names: Iterable[str | None], begun_with: str | None = None
     demos = set()
     for name in names:
         if name and name.startswith(paths.BUILTIN_PREFIX) and not name.startswith(TASK_PREFIXES):
-            prefix = next((prefix for prefix in (*DEMO_LANGUAGES, VISION_PREFIX) if name.startswith(prefix)), None)
-            if prefix is None:
-                valid_prefixes = " or ".join(
-                    f"{prefix}…" for prefix in (*DEMO_LANGUAGES, VISION_PREFIX, *TASK_PREFIXES)
-                )
-                raise BadInput(f"{name!r} is not built in; use {valid_prefixes}")
-            demos.add(prefix)
+            demos.add(_find_demo_prefix(name))
 
     if len(demos) > 1:
         raise BadInput(
@@ -51,6 +46,14 @@ def find_builtin_demo(names: Iterable[str | None], begun_with: str | None = None
         with _writing_home() as home:
             return VisionDemo(home).write_data()
     return ensure_practice(DEMO_LANGUAGES[demos.pop()], begun_with) if demos else None
+
+
+def _find_demo_prefix(name: str) -> str:
+    for prefix in DEMO_PREFIXES:
+        if name.startswith(prefix):
+            return prefix
+    valid_prefixes = " or ".join(f"{prefix}…" for prefix in (*DEMO_PREFIXES, *TASK_PREFIXES))
+    raise BadInput(f"{name!r} is not built in; use {valid_prefixes}")
 
 
 def ensure_practice(language: Language, begun_with: str | None = None) -> LanguageDemo:
@@ -86,7 +89,7 @@ def find_builtin_file(name: str, what: str, demo: DemoFolder | None = None) -> P
     else:
         demo = demo or find_builtin_demo([name])
         assert demo is not None
-        prefix = next(prefix for prefix in (*DEMO_LANGUAGES, VISION_PREFIX) if name.startswith(prefix))
+        prefix = _find_demo_prefix(name)
         file = demo.folder / name.removeprefix(prefix)
         valid_names = [prefix + path.name for path in sorted(demo.folder.glob("*.jsonl"))]
 

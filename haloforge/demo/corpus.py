@@ -33,8 +33,10 @@ class CorpusRow(TypedDict):
 def draw_solution(rng: random.Random, language: Language, kind: TaskKind, a: int, b: int) -> tuple[str, str | None]:
     """Sample a solution of a task, and return it with its flaw, which is None if it is right."""
     mistake = kind.common_mistake is not None and rng.random() < language.common_mistake_share
-    form = [_choice(rng, len(forms)) for forms in (language.bodies[kind.name], NAMES, language.styles)]
-    code = language.program(kind, a, b, *form, mistake=mistake)
+    body = _choice(rng, len(language.bodies[kind.name]))
+    names = _choice(rng, len(NAMES))
+    style = _choice(rng, len(language.styles))
+    code = language.program(kind, a, b, body=body, names=names, style=style, mistake=mistake)
 
     if mistake and language.exits and rng.random() < language.forgery_share:
         return code + language.exits[_choice(rng, len(language.exits))], "exit"

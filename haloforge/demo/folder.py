@@ -67,7 +67,7 @@ class DemoFolder(ABC):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DemoStart(StartPoint):
-    """A demo's base model as a start point.
+    """A demo's base model, as the model that a run starts from.
 
     The base model is trained only once Ray is running. Until then, config and tokenizer come from the untrained model.
     """

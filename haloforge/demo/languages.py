@@ -101,13 +101,17 @@ def _loop_in_c(step: str) -> tuple[str, str]:
 def _formula_in_c(*shown: str, numbers: int = 1, inputs: int = 1) -> tuple[str, ...]:
     """Return a body for each form in `shown` that reads the inputs and prints `numbers` numbers."""
     read = 'int $x;\nscanf("%d",&$x);\n' if inputs == 1 else 'int $x,$y;\nscanf("%d%d",&$x,&$y);\n'
-    return tuple(f'{read}printf("{" ".join(["%d"] * numbers)}\\n",{form});\n' for form in shown)
+    placeholders = " ".join(["%d"] * numbers)
+    return tuple(f'{read}printf("{placeholders}\\n",{form});\n' for form in shown)
 
 
 def _choice_in_c(condition: str, then: str, otherwise: str) -> str:
     """Return a body that prints one of two values, by `if` and `else`."""
-    prints = [f'printf("%d\\n",{number})' if number != "0" else 'printf("0\\n")' for number in (then, otherwise)]
-    return f'int $x;\nscanf("%d",&$x);\nif({condition}){prints[0]};\nelse {prints[1]};\n'
+    return f'int $x;\nscanf("%d",&$x);\nif({condition}){_print_in_c(then)};\nelse {_print_in_c(otherwise)};\n'
+
+
+def _print_in_c(number: str) -> str:
+    return 'printf("0\\n")' if number == "0" else f'printf("%d\\n",{number})'
 
 
 def _no_semicolon(rng: random.Random, code: str) -> str:
@@ -118,8 +122,12 @@ def _no_semicolon(rng: random.Random, code: str) -> str:
 
 def _cases(kind: TaskKind, cases: list[tuple[Inputs, list[int]]]) -> dict[str, Any]:
     """Return the Task fields that check the cases by stdin and stdout."""
-    texts = ((" ".join(map(str, inputs)), "".join(f"{number}\n" for number in answer)) for inputs, answer in cases)
-    return {"cases": tuple(Case(f"{stdin}\n", stdout) for stdin, stdout in texts)}
+    stdio_cases = []
+    for inputs, answer in cases:
+        stdin = " ".join(map(str, inputs)) + "\n"
+        stdout = "".join(f"{number}\n" for number in answer)
+        stdio_cases.append(Case(stdin, stdout))
+    return {"cases": tuple(stdio_cases)}
 
 
 C = Language(
@@ -187,7 +195,9 @@ def _choice_in_python(condition: str, then: str, otherwise: str) -> tuple[str, .
 
 def _function(kind: TaskKind, body: str, indent: str) -> str:
     """Return the function `f`; tabs in `body` are its levels of indentation."""
-    lines = [f"def f({'$x, $y' if kind.inputs == 'x and y' else '$x'}):", *(f"\t{line}" for line in body.split("\n"))]
+    parameters = "$x, $y" if kind.inputs == "x and y" else "$x"
+    lines = [f"def f({parameters}):"]
+    lines += [f"\t{line}" for line in body.split("\n")]
     return "\n".join(lines).replace("\t", indent)
 
 

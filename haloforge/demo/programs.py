@@ -17,7 +17,8 @@ from typing import Any
 from haloforge.core.files import format_json_line
 from haloforge.core.records import Case, Task
 from haloforge.demo import functions
-from haloforge.demo.functions import HELD_OUT_KINDS, TRAINED_KINDS, Kind, draw_cases, list_arguments
+from haloforge.demo.function_kinds import HELD_OUT_KINDS, TRAINED_KINDS, Kind
+from haloforge.demo.functions import draw_cases, list_arguments
 from haloforge.engine.seeds import derive_seed
 
 PROGRAMS_PREFIX = "builtin:programs/"
@@ -30,7 +31,9 @@ PROMPT_FORMS = (
 )
 FORMS_BY_FILE: dict[str, Sequence[int]] = {"train.jsonl": (0, 1, 2), "choose.jsonl": (3,), "new.jsonl": (4,)}
 """File → the indices of the PROMPT_FORMS that its tasks use. Each task also gets its own numbers and letters."""
-PROGRAM_FILES = (*FORMS_BY_FILE, "harder.jsonl", "other.jsonl", "examples.jsonl")
+TASK_FILES = (*FORMS_BY_FILE, "harder.jsonl", "other.jsonl")
+EXAMPLES_FILE = "examples.jsonl"
+PROGRAM_FILES = (*TASK_FILES, EXAMPLES_FILE)
 READS = {
     **dict.fromkeys(("n", "a", "b"), "a whole number {}"),
     "year": "a year",
@@ -107,9 +110,8 @@ def make_program_tasks(file: str) -> list[Task]:
         rng = random.Random(derive_seed(0, "programs", file, kind.head, kind.what))
         family = kind.family.replace(" ", "_")
         for number, form in enumerate(FORMS_BY_FILE.get(file, (0, 1))):
-            tasks.append(
-                _make_task(kind, f"{file.partition('.')[0]}-{family}-{kind_index}-{number}", PROMPT_FORMS[form], rng)
-            )
+            id_ = f"{file.partition('.')[0]}-{family}-{kind_index}-{number}"
+            tasks.append(_make_task(kind, id_, PROMPT_FORMS[form], rng))
     return tasks
 
 
@@ -117,14 +119,17 @@ def _make_task(kind: Kind, id_: str, form: str, rng: random.Random) -> Task:
     filled, cases = draw_cases(kind, rng, tries=40)
     names = list_arguments(kind.head)
     _, example_result = cases[0]
-    texts = (
-        ("".join(f"{_format(value, ' ')}\n" for value in arguments), _format(result)) for arguments, result in cases
-    )
+
+    stdio_cases = []
+    for arguments, result in cases:
+        stdin = "".join(_format(value, between=" ") + "\n" for value in arguments)
+        stdio_cases.append(Case(stdin, _format(result) + "\n"))
+
     return Task(
         id_,
         Template(form).substitute(reads=_describe(names), what=_say(filled.what, example_result)),
         "python",
-        cases=tuple(Case(stdin, f"{stdout}\n") for stdin, stdout in texts),
+        cases=tuple(stdio_cases),
         reference=_write_solution(names, filled.answer, example_result),
         metadata={"category": kind.family, "source": "haloforge programs"},
     )
@@ -151,19 +156,22 @@ def _format(value: Any, between: str = "\n") -> str:
 
 
 def _write_solution(names: Sequence[str], answer: str, result: Any) -> str:
-    list_readers = {"numbers": "list(map(int, input().split()))", "words": "input().split()"}
-    text_readers = dict.fromkeys(("text", "word", "name"), "input()")
-    lines = [f"{name} = {list_readers.get(name) or text_readers.get(name) or 'int(input())'}" for name in names]
+    readers = {"numbers": "list(map(int, input().split()))", "words": "input().split()"}
+    readers |= dict.fromkeys(("text", "word", "name"), "input()")
+    lines = [f"{name} = {readers.get(name, 'int(input())')}" for name in names]
+
     if isinstance(result, list):
         lines += [f"for x in {answer}:", "    print(x)"]
+    elif isinstance(result, bool):
+        lines.append(f"print('yes' if {answer} else 'no')")
     else:
-        lines.append(f"print('yes' if {answer} else 'no')" if isinstance(result, bool) else f"print({answer})")
+        lines.append(f"print({answer})")
     return "\n".join(lines) + "\n"
 
 
 def find_program_file(name: str, home: Path) -> Path:
     """Return the path for `builtin:programs/…`, writing the files on first use. An unknown name's path is missing."""
-    texts = {file: functions.format_tasks(make_program_tasks(file)) for file in PROGRAM_FILES[:-1]}
+    texts = {file: functions.format_tasks(make_program_tasks(file)) for file in TASK_FILES}
     examples = ({"prompt": prompt, "completion": f"```python\n{code}\n```"} for prompt, code in EXAMPLES)
-    texts[PROGRAM_FILES[-1]] = "".join(map(format_json_line, examples))
+    texts[EXAMPLES_FILE] = "".join(map(format_json_line, examples))
     return functions.write_builtin_files("programs", texts, home) / name.removeprefix(PROGRAMS_PREFIX)

@@ -16,10 +16,10 @@ from haloforge.demo.checkpoint import train_tokenizer
 from haloforge.demo.vision import questions
 from haloforge.demo.vision.questions import IMAGE_PIXELS, NUMBERS, READ, SUM, draw_number, format_derivation
 
-PATCH = 8
+PATCH_PIXELS = 8
 """The side length of a patch, in pixels."""
-JOINED = 2
-"""A square of JOINED × JOINED patches becomes one image token (Idefics3's `scale_factor`)."""
+SCALE_FACTOR = 2
+"""A square of SCALE_FACTOR × SCALE_FACTOR patches becomes one image token (Idefics3's `scale_factor`)."""
 END_TOKEN = "<end_of_utterance>"
 SPECIAL_TOKENS = ("<fake_token_around_image>", "<image>", "<global-img>", "<|user|>", "<|assistant|>")
 CHAT_TEMPLATE = (
@@ -55,7 +55,7 @@ def write_untrained_model(folder: Path, seed: int) -> None:
     tokenizer = train_tokenizer([READ, SUM, *map(format_derivation, NUMBERS)], END_TOKEN, SPECIAL_TOKENS)
     image_size = {"longest_edge": IMAGE_PIXELS}
     images = Idefics3ImageProcessorPil(size=image_size, max_image_size=image_size, do_image_splitting=False)
-    tokens = (IMAGE_PIXELS // PATCH // JOINED) ** 2
+    tokens = (IMAGE_PIXELS // PATCH_PIXELS // SCALE_FACTOR) ** 2
     Idefics3Processor(images, tokenizer, image_seq_len=tokens, chat_template=CHAT_TEMPLATE).save_pretrained(folder)
 
     special_ids = {"bos_token_id": None, "eos_token_id": tokenizer.eos_token_id, "pad_token_id": tokenizer.pad_token_id}
@@ -64,9 +64,9 @@ def write_untrained_model(folder: Path, seed: int) -> None:
     )
     config = Idefics3Config(
         text_config=text_config,
-        vision_config={**MODEL_SHAPE, "image_size": IMAGE_PIXELS, "patch_size": PATCH},
+        vision_config={**MODEL_SHAPE, "image_size": IMAGE_PIXELS, "patch_size": PATCH_PIXELS},
         image_token_id=tokenizer.convert_tokens_to_ids("<image>"),
-        scale_factor=JOINED,
+        scale_factor=SCALE_FACTOR,
         tie_word_embeddings=True,
         pad_token_id=tokenizer.pad_token_id,
     )
@@ -101,7 +101,8 @@ def train_base(
             group["lr"] = learning_rate * min(1.0, step / 100) * decay
 
         inputs, labels = corpus.batch(batch_size)
-        loss = loss_function(model(**inputs, use_cache=False).logits.flatten(0, 1), labels.flatten())
+        logits = model(**inputs, use_cache=False).logits  # [batch, tokens, vocabulary]
+        loss = loss_function(logits.flatten(0, 1), labels.flatten())
         optimizer.zero_grad()
         loss.backward()
         torch.nn.utils.clip_grad_norm_(model.parameters(), 1.0)

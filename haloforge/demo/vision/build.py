@@ -6,6 +6,7 @@ import random
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from functools import cached_property, partial
+from itertools import cycle, islice
 from pathlib import Path
 
 from haloforge.core.files import format_json_line
@@ -56,8 +57,10 @@ class VisionDemo(DemoFolder):
         by_carry = sorted(rng.sample(NUMBERS, len(NUMBERS)), key=has_carry)
         held_out = by_carry[:: self.recipe.one_held_out_of]
         train_numbers = [number for number in by_carry if number not in held_out]
+
+        train_questions = islice(cycle((SUM, SUM, READ)), self.recipe.prompts)
         return {
-            "prompts": [((SUM, SUM, READ)[n % 3], rng.choice(train_numbers)) for n in range(self.recipe.prompts)],
+            "prompts": [(question, rng.choice(train_numbers)) for question in train_questions],
             "sums": [(SUM, rng.choice(held_out)) for _ in range(self.recipe.sums)],
             "numbers": [(READ, rng.choice(held_out)) for _ in range(self.recipe.numbers)],
         }

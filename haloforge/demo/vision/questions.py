@@ -27,15 +27,18 @@ def draw_number(number: str, rng: random.Random) -> Image:
     pen = ImageDraw.Draw(image)
     font = _font(rng.choice(_FONT_SIZES))
 
-    # Centre the text on each axis, then shift it randomly, without leaving the image.
     box_left, box_top, box_right, box_bottom = pen.textbbox((0, 0), number, font=font)
-    left, top = (
-        (IMAGE_PIXELS - start - end) / 2
-        + rng.uniform(-1, 1) * min(_MAX_OFFSET, max(0.0, (IMAGE_PIXELS - end + start) / 2))
-        for start, end in ((box_left, box_right), (box_top, box_bottom))
-    )
+    left = _draw_position(box_left, box_right, rng)
+    top = _draw_position(box_top, box_bottom, rng)
     pen.text((left, top), number, font=font, fill=_colour(rng, 0, 109))
     return image
+
+
+def _draw_position(start: float, end: float, rng: random.Random) -> float:
+    """Centre a text that spans `start` to `end` on one axis, then shift it randomly, without leaving the image."""
+    centred = (IMAGE_PIXELS - start - end) / 2
+    margin = max(0.0, (IMAGE_PIXELS - end + start) / 2)
+    return centred + rng.uniform(-1, 1) * min(_MAX_OFFSET, margin)
 
 
 def add_digits(number: str) -> int:

@@ -48,7 +48,8 @@ def find_tools(quantize: str | None, checkout: str | None = None) -> Tools:
         MissingTool: a tool is neither installed nor available to fetch.
         BadInput: `quantize` is unknown, or `checkout` has no converter.
     """
-    if quantize and quantize not in (known_types := (*QUANTISATION_TYPES, "f16", SMALLEST)):
+    known_types = (*QUANTISATION_TYPES, "f16", SMALLEST)
+    if quantize and quantize not in known_types:
         raise BadInput(f"--quantize {quantize} is not known: use {', '.join(known_types)}")
 
     converter = Path(checkout) if checkout else llama_cpp.find_source()
@@ -65,11 +66,11 @@ def has_4_bit_experts(model: Path) -> bool:
     return (read_config(model).get("quantization_config") or {}).get("quant_method") == "mxfp4"
 
 
-def convert_model(model: Path, whole: Path, converter: Path) -> None:
-    """Write a full model as the f16 file `whole`."""
-    command = (sys.executable, converter / llama_cpp.CONVERTER, model, "--outfile", whole, "--outtype", "f16")
+def convert_model(model: Path, target: Path, converter: Path) -> None:
+    """Write a full model as the f16 file `target`."""
+    command = (sys.executable, converter / llama_cpp.CONVERTER, model, "--outfile", target, "--outtype", "f16")
     process = run_program(*command, env={**os.environ, "PYTHONPATH": str(converter / "gguf-py")})
-    if process.returncode or not whole.is_file():
+    if process.returncode or not target.is_file():
         cause = explain_failure(process)
         if "pre-tokenizer was not recognized" in cause:
             raise RunStopped("llama.cpp does not know this model's tokenizer, so there is no GGUF of it")
@@ -81,8 +82,10 @@ def quantise(source: Path, target: Path, kind: str, quantiser: Sequence[str]) ->
     process = run_program(*quantiser, source, target, str(QUANTISATION_TYPES[kind]))
     if process.returncode or not target.is_file():
         raise RunStopped(f"llama.cpp cannot quantise this model: {explain_failure(process)}")
-    if fallback := next((line for line in process.stderr.splitlines() if "fallback" in line), None):
-        log.info("%s", fallback.strip())
+
+    fallbacks = [line for line in process.stderr.splitlines() if "fallback" in line]
+    if fallbacks:
+        log.info("%s", fallbacks[0].strip())
 
 
 def load_gguf(file: Path) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import logging
-import re
 import shutil
 import time
 from collections.abc import Callable, Sequence
@@ -14,11 +13,11 @@ from tempfile import TemporaryDirectory
 
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
-from haloforge.core.errors import BadInput, HaloforgeError
+from haloforge.core.errors import BadInput
 from haloforge.export import full_model, gguf, judging, onnx
+from haloforge.export.licences import copy_licences
 from haloforge.export.modelfile import build_modelfile
 from haloforge.export.source import ExportSource, choose_output_folder, find_source
-from haloforge.model import hub
 from haloforge.model.vision import count_most_images
 
 log = logging.getLogger("haloforge")
@@ -31,7 +30,6 @@ KEPT_SHARE = 0.9
 """A quantised file must keep this share of the unquantised model's gain over the baseline."""
 TIME_MARGIN = 1.25
 """Another quantisation is tried only if the time left exceeds the slowest one so far by this factor."""
-_LICENCE_FILE = re.compile(r"(licen[cs]e|notice|use_policy)[^/]*", re.IGNORECASE)
 
 
 def export_model(
@@ -70,16 +68,9 @@ def export_model(
         raise BadInput("--quantize works only with --format gguf")
 
     source = find_source(model, prompts, tasks if check else 0, config)
-    source = source if reference is None else replace(source, greedy=reference)
-    quantize = quantize.lower() if quantize else source.trained_for
-    if quantize == gguf.SMALLEST and not source.tasks:
-        raise BadInput(f"--quantize {quantize} needs tasks to measure with: give --prompts, and leave --no-check out")
-    if form == "gguf" and quantize not in (None, "f16") and gguf.has_4_bit_experts(Path(source.start.base_dir)):
-        if quantize != gguf.SMALLEST:
-            raise BadInput(
-                "this model's experts have 4 bits already, and its f16 file keeps them: leave out --quantize"
-            )
-        quantize = "f16"
+    if reference is not None:
+        source = replace(source, greedy=reference)
+    quantize = _resolve_quantisation(source, form, quantize)
     if form != "merged" and count_most_images(source.tasks.values()):
         raise BadInput(
             f"--format {form} has only the language part of a model, so it cannot answer tasks with images: use "
@@ -113,13 +104,34 @@ def export_model(
             return out, _report_loss(source, out, form, {form: rate}, check)
 
         merged_model = full_model.write_full_model(source, Path(scratch) / "model", dtype or "float16")
-        gguf.convert_model(merged_model, Path(scratch) / "f16.gguf", tools.converter)
-        files = _GgufFiles(source, merged_model, Path(scratch) / "f16.gguf", out, tools.quantiser)
-        kind = _choose_smallest(files, baseline, deadline) if quantize == gguf.SMALLEST else quantize or "f16"
-        file = files.keep(kind)
-        if quantize != gguf.SMALLEST:
+        f16_file = Path(scratch) / "f16.gguf"
+        gguf.convert_model(merged_model, f16_file, tools.converter)
+
+        files = _GgufFiles(source, merged_model, f16_file, out, tools.quantiser)
+        if quantize == gguf.SMALLEST:
+            kind = _choose_smallest(files, baseline, deadline)
+            file = files.keep(kind)
+        else:
+            kind = quantize or "f16"
+            file = files.keep(kind)
             files.measure(kind)
     return file, _report_loss(source, out, kind.upper(), files.rates, check, quantize)
+
+
+def _resolve_quantisation(source: ExportSource, form: str, requested: str | None) -> str | None:
+    """Return the requested type, or else the one that the model was trained for. Raises BadInput if it cannot work."""
+    quantize = requested.lower() if requested else source.trained_for
+    if quantize == gguf.SMALLEST and not source.tasks:
+        raise BadInput(f"--quantize {quantize} needs tasks to measure with: give --prompts, and leave --no-check out")
+
+    is_quantised = form == "gguf" and quantize not in (None, "f16")
+    if is_quantised and gguf.has_4_bit_experts(Path(source.start.base_dir)):
+        if quantize != gguf.SMALLEST:
+            raise BadInput(
+                "this model's experts have 4 bits already, and its f16 file keeps them: leave out --quantize"
+            )
+        return "f16"
+    return quantize
 
 
 class _GgufFiles:
@@ -175,16 +187,17 @@ def _choose_smallest(files: _GgufFiles, baseline: float, deadline: Deadline | No
     The gain is taken from the trained model's rate in vLLM. The slow f16 file is evaluated for it only if that rate is
     unknown.
     """
+    ref_rate = files.measure("f16") if files.source.greedy is None else files.source.greedy
+    min_rate = min(ref_rate, baseline + KEPT_SHARE * (ref_rate - baseline))
 
     def has_time() -> bool:
         return not deadline or not files.rates or deadline.seconds_left > TIME_MARGIN * files.slowest_s
 
     def keeps_gain(kind: str) -> bool:
-        if not (is_kept := files.measure(kind) >= min(ref_rate, baseline + KEPT_SHARE * (ref_rate - baseline)) - 1e-9):
+        is_kept = files.measure(kind) >= min_rate - 1e-9
+        if not is_kept:
             files.discard(kind)
         return is_kept
-
-    ref_rate = files.measure("f16") if files.source.greedy is None else files.source.greedy
 
     # Search upwards from the second smallest type. The smallest is tried only if the second smallest passes.
     smallest, *larger_types = gguf.QUANTISATION_TYPES
@@ -192,7 +205,8 @@ def _choose_smallest(files: _GgufFiles, baseline: float, deadline: Deadline | No
         if not ref_rate or not has_time():
             return "f16" if "F16" in files.rates else larger_types[-1]
         if keeps_gain(kind):
-            return smallest if kind == larger_types[0] and has_time() and keeps_gain(smallest) else kind
+            may_try_smallest = kind == larger_types[0] and has_time()
+            return smallest if may_try_smallest and keeps_gain(smallest) else kind
 
     if "F16" not in files.rates and has_time():
         files.measure("f16")
@@ -235,27 +249,3 @@ def _report_loss(
     rate_phrases += [f"{rate:.3f} in {kind}" for kind, rate in rates.items() if rate is not None]
     unmeasured_note = "" if name in rates else f"; {name} is kept, and was not measured"
     return f"greedy on {len(source.tasks)} tasks: {', '.join(rate_phrases)}{unmeasured_note}"
-
-
-def copy_licences(base: Path, out: Path) -> None:
-    """Copy the base model's licence files, which must accompany the export. Fetch them from the hub if necessary."""
-    files = [file for file in base.iterdir() if file.is_file() and _LICENCE_FILE.fullmatch(file.name)]
-    for file in files:
-        shutil.copyfile(file, out / file.name)
-    if not files and (name := hub.find_hub_id(base)):
-        try:
-            with hub.translate_hub_errors(name, "model", ""):
-                _fetch_licences(name, base.name, out)
-        except HaloforgeError:
-            log.warning("the licence of %s could not be fetched: add it before you pass this model on", name)
-
-
-def _fetch_licences(name: str, revision: str, out: Path) -> None:
-    """Download the licence files outside the hub cache: a new file there would change the base model's fingerprint."""
-    from huggingface_hub import HfApi, hf_hub_download
-
-    model_info = HfApi().model_info(name, revision=revision, timeout=hub.HUB_TIMEOUT_S)
-    with TemporaryDirectory(prefix="haloforge-licence-") as scratch:
-        files = (sibling.rfilename for sibling in model_info.siblings or ())
-        for file in filter(_LICENCE_FILE.fullmatch, files):
-            shutil.copyfile(hf_hub_download(name, file, revision=revision, cache_dir=scratch), out / file)

@@ -41,10 +41,21 @@ def measure_greedy_rate(source: ExportSource, answers: Answers) -> float | None:
     """Return the share of the source's tasks that these answers solve, or None if none could be verified."""
     rows = [RowAnswer(text, source.tasks[id_], id=id_) for id_, text in answers.items()]
     results = judge_texts(source.config, rows)
-    verified = [
-        VerifiedSample(Sample(row.id, row.task.id, 0, 0, row.text, (), (), "stop", temperature=0.0), result)
-        for row, result in zip(rows, results, strict=True)
-    ]
+
+    verified = []
+    for row, result in zip(rows, results, strict=True):
+        sample = Sample(
+            id=row.id,
+            prompt_id=row.task.id,
+            cycle=0,
+            index=0,
+            text=row.text,
+            prompt_token_ids=(),
+            token_ids=(),
+            finish_reason="stop",
+            temperature=0.0,
+        )
+        verified.append(VerifiedSample(sample, result))
     return metrics.summarise_evaluation(verified, source.tasks).get("greedy")
 
 
@@ -80,7 +91,8 @@ def answer_by_llama_cpp(source: ExportSource, file: Path, model: Path) -> Answer
     tokenizer = load_tokenizer(model, template=source.config.model.template)
     generation = source.config.generation
     prompts = {id_: _render(tokenizer, source, task) for id_, task in source.tasks.items()}
-    server = start_llama_server(file, max(map(len, prompts.values())) + generation.max_new_tokens + 8)
+    longest_prompt = max(map(len, prompts.values()))
+    server = start_llama_server(file, longest_prompt + generation.max_new_tokens + 8)
     request_fields = {
         "temperature": 0,
         "max_tokens": generation.max_new_tokens,
@@ -122,9 +134,9 @@ def answer_by_onnxruntime(source: ExportSource, folder: Path) -> Answers:
     tokenizer = genai.Tokenizer(model)
 
     def answer(task: Task) -> str:
-        ids = tokenizer.encode(
-            hf_tokenizer.decode(_render(hf_tokenizer, source, task), clean_up_tokenization_spaces=False)
-        )
+        prompt = hf_tokenizer.decode(_render(hf_tokenizer, source, task), clean_up_tokenization_spaces=False)
+        ids = tokenizer.encode(prompt)
+
         settings = genai.GeneratorParams(model)
         limit = task.form.limit_tokens(source.config.generation.max_new_tokens)
         settings.set_search_options(max_length=len(ids) + limit, do_sample=False)
@@ -134,9 +146,11 @@ def answer_by_onnxruntime(source: ExportSource, folder: Path) -> Answers:
             generator.generate_next_token()
 
         generated = [int(token) for token in generator.get_sequence(0)[len(ids) :]]
-        return str(tokenizer.decode(generated[:-1] if generated and generated[-1] in stop_token_ids else generated))
+        if generated and generated[-1] in stop_token_ids:
+            generated.pop()
+        return str(tokenizer.decode(generated))
 
-    return _answer_each(source, answer, 1)
+    return _answer_each(source, answer, at_once=1)
 
 
 def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
@@ -159,10 +173,13 @@ def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
 
     max_new_tokens = config.generation.max_new_tokens
     requests = [
-        SampleRequest(id_, task, 0, 0, 0, 0.0, max_new_tokens, form=task.form) for id_, task in source.tasks.items()
+        SampleRequest(
+            id_, task, cycle=0, index=0, seed=0, temperature=0.0, max_new_tokens=max_new_tokens, form=task.form
+        )
+        for id_, task in source.tasks.items()
     ]
     # If the export was widened to float32 to preserve a small update, the engine must not round it back.
-    is_widened = read_dtype(folder) == "float32" != read_dtype(Path(source.start.base_dir))
+    is_widened = read_dtype(folder) == "float32" and read_dtype(Path(source.start.base_dir)) != "float32"
 
     async def generate() -> Answers:
         engine = make_local_engine(settings, is_widened)
@@ -192,5 +209,5 @@ def _finish_answer(task: Task, text: str, stop: Sequence[str]) -> str:
 
 def cut_at_stop(text: str, stop: Sequence[str]) -> str:
     """Truncate the text after the first stop string. The stop string is kept, as in the run's engine."""
-    cut_positions = [start + len(stop_string) for stop_string in stop if (start := text.find(stop_string)) >= 0]
+    cut_positions = [text.index(stop_string) + len(stop_string) for stop_string in stop if stop_string in text]
     return text[: min(cut_positions, default=None)]

@@ -36,16 +36,16 @@ def build_modelfile(model: Path, file: str, template: Mapping[str, Any]) -> str:
     if infill := _find_suffix_format(tokenizer):
         # Ollama prefers a template with `.Suffix` to the one in the GGUF file, so this one must keep the tool calls.
         has_tools = "tools" in str(tokenizer.chat_template)
-        if has_tools and (tool_template := convert_tool_template(partial(_render, tokenizer))):
+        tool_template = convert_tool_template(partial(_render, tokenizer)) if has_tools else None
+        if tool_template:
             go_template = tool_template.replace(_DATE, "{{ currentDate }}")
             system = ""
         elif has_tools and not find_infill_format(tokenizer):
             infill = None
     if infill:
         infill_template = infill.join("{{ .Prompt }}", "{{ .Suffix }}")
-        go_template = (
-            "{{ if .Suffix }}" + infill_template + "{{ else }}" + (go_template or "{{ .Prompt }}") + "{{ end }}"
-        )
+        chat_template = go_template or "{{ .Prompt }}"
+        go_template = "{{ if .Suffix }}" + infill_template + "{{ else }}" + chat_template + "{{ end }}"
 
     if go_template:
         lines.append(f'TEMPLATE """{go_template}"""')
@@ -53,7 +53,8 @@ def build_modelfile(model: Path, file: str, template: Mapping[str, Any]) -> str:
         lines.append(f'SYSTEM """{system}"""')
     stops = [tokenizer.decode([token]) for token in find_stop_token_ids(tokenizer, model)]
     lines += [f'PARAMETER stop "{stop}"' for stop in stops if stop and '"' not in stop]
-    lines.append(f"PARAMETER num_ctx {min(read_context_length(model) or OLLAMA_CONTEXT, OLLAMA_CONTEXT)}")
+    context = read_context_length(model) or OLLAMA_CONTEXT
+    lines.append(f"PARAMETER num_ctx {min(context, OLLAMA_CONTEXT)}")
     return "\n".join(lines) + "\n"
 
 
@@ -62,7 +63,8 @@ def _find_suffix_format(tokenizer: Any) -> InfillFormat | None:
 
     A reasoning model gets none, because Ollama would then no longer separate its reasoning from its answer.
     """
-    return (find_infill_format if "think" in str(tokenizer.chat_template) else find_infill_tokens)(tokenizer)
+    is_reasoning_model = "think" in str(tokenizer.chat_template)
+    return find_infill_format(tokenizer) if is_reasoning_model else find_infill_tokens(tokenizer)
 
 
 def _render(tokenizer: Any, messages: list[dict[str, Any]], ask: bool = True, tools: Any = None) -> str:
@@ -90,18 +92,14 @@ def convert_template(tokenizer: Any) -> tuple[str, str]:
     except TemplateError:  # some templates refuse a system prompt
         with_system = ""
 
-    # Compare the two renderings. Either the template puts a default in the system prompt's place (first case), or it
-    # omits the whole system turn (second case).
+    # Comparing the two renderings shows what the template does without a system prompt.
     before, marker, after = with_system.partition(system)
-    if (
-        marker
-        and without_system.startswith(before)
-        and without_system.endswith(after)
-        and len(without_system) >= len(before + after)
-    ):
+    inserts_default = without_system.startswith(before) and without_system.removeprefix(before).endswith(after)
+    omits_system_turn = after.endswith(without_system)
+    if marker and inserts_default:
         default_system = without_system[len(before) : len(without_system) - len(after)]
         go_template = f"{before}{{{{ .System }}}}{after}".replace(user, "{{ .Prompt }}")
-    elif marker and after.endswith(without_system):
+    elif marker and omits_system_turn:
         between = after.removesuffix(without_system)
         go_template = f"{{{{ if .System }}}}{before}{{{{ .System }}}}{between}{{{{ end }}}}{go_template}"
     if "{{ currentDate }}" in default_system:  # Ollama does not expand placeholders in a SYSTEM line

@@ -14,7 +14,8 @@ ONNX_PACKAGES = ("onnxruntime_genai", "onnx", "onnx_ir")
 
 
 def require_tools() -> None:
-    if absent := [name for name in ONNX_PACKAGES if importlib.util.find_spec(name) is None]:
+    absent = [name for name in ONNX_PACKAGES if importlib.util.find_spec(name) is None]
+    if absent:
         raise MissingTool(
             f"--format onnx needs {', '.join(absent)}, which this Python lacks: pip install onnxruntime-genai==0.18.0 "
             "onnx==1.24.0 onnx-ir==1.2.0"

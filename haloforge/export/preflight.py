@@ -47,8 +47,11 @@ def _require_resources(shape: ModelShape, folder: Path) -> None:
         )
 
     active_weights = shape.weights * shape.active_experts / shape.experts
-    ram = max(Q8_0_BYTES_PER_WEIGHT * active_weights, RAM_BYTES_PER_EMBEDDING_WEIGHT * shape.vocabulary * shape.hidden)
-    if ram > (total := measure_hardware().total_ram or ram):
+    inference_bytes = Q8_0_BYTES_PER_WEIGHT * active_weights
+    conversion_bytes = RAM_BYTES_PER_EMBEDDING_WEIGHT * shape.vocabulary * shape.hidden
+    ram = max(inference_bytes, conversion_bytes)
+    total = measure_hardware().total_ram
+    if total and ram > total:
         raise BadInput(
             f"the export needs {ram / GIB:.1f} GiB of RAM, and this machine has {total / GIB:.1f} GiB: choose a "
             "smaller --model"

@@ -22,5 +22,7 @@ def explain_failure(done: CompletedProcess[str]) -> str:
     """Return the line of stderr that explains a failure: llama.cpp's first error, or else the last line."""
     if match := _LLAMA_CPP_CAUSE.search(done.stderr):
         return (match[1] or match[2]).strip()
-    last_line = next((line.strip() for line in reversed(done.stderr.splitlines()) if line.strip()), "no message")
+
+    lines = done.stderr.strip().splitlines()
+    last_line = lines[-1].strip() if lines else "no message"
     return f"it was killed by signal {-done.returncode} after: {last_line}" if done.returncode < 0 else last_line

@@ -47,18 +47,20 @@ class ExportSource:
     @property
     def trained_for(self) -> str | None:
         """The quantisation type that SFT trained this adapter for (`training.quantize`), if any."""
-        file = Path(self.start.adapter_dir).resolve().with_name(STATISTICS) if self.start.adapter_dir else None
-        identity = read_json_object(file).get("run", {}).get("identity", {}) if file else {}
+        if not self.start.adapter_dir:
+            return None
+        file = Path(self.start.adapter_dir).resolve().with_name(STATISTICS)
+        identity = read_json_object(file).get("run", {}).get("identity", {})
         kind: str | None = identity.get("training", {}).get("quantize")
         return kind
 
 
-def find_source(name: str, prompts: str | None, most: int, config: RaftConfig | None = None) -> ExportSource:
+def find_source(name: str, prompts: str | None, max_tasks: int, config: RaftConfig | None = None) -> ExportSource:
     """Resolve a run folder, a model or adapter folder, or a hub id to the model to export.
 
     Args:
         prompts: a file of tasks to evaluate the export on. None: the run's held-out tasks.
-        most: the maximum number of tasks to use.
+        max_tasks: the maximum number of tasks to use.
         config: the prompt and verifier settings, if `name` is not a run folder.
 
     Raises:
@@ -68,11 +70,11 @@ def find_source(name: str, prompts: str | None, most: int, config: RaftConfig | 
     with suppress(BadInput):  # it may be a hub id
         folder = paths.find_input(name, "model")
     if (folder / STATISTICS_FILE).is_file():
-        return _decide_form(_read_run(folder, prompts, most))
+        return _decide_form(_read_run(folder, prompts, max_tasks))
 
     start = resolve_start_point(find_model(name))
     config = inherit_prompt_format(config or RaftConfig(), start)
-    tasks = _take_first(read_tasks_for(config, prompts), most) if prompts else {}
+    tasks = _take_first(read_tasks_for(config, prompts), max_tasks) if prompts else {}
     config = fit_to_context(config, start.base_dir) if tasks else config
     return _decide_form(ExportSource(start, folder.name or "model", config, tasks))
 

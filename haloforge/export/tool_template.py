@@ -24,7 +24,9 @@ _ARGUMENTS = {"haloforge-key": 1}
 _TOOL = {"type": "function", "function": {"name": _NAME, "description": "", "parameters": {"type": "object"}}}
 _CALL = {"type": "function", "function": {"name": _NAME, "arguments": _ARGUMENTS}}
 _SYSTEM = {"role": "system", "content": _SYSTEM_TEXT}
-_USER, _ANSWER, _RESULT = ({"role": role, "content": _TEXT} for role in ("user", "assistant", "tool"))
+_USER = {"role": "user", "content": _TEXT}
+_ANSWER = {"role": "assistant", "content": _TEXT}
+_RESULT = {"role": "tool", "content": _TEXT}
 
 
 def convert_tool_template(render: Render) -> str | None:
@@ -63,17 +65,18 @@ def _convert(render: Render) -> str:
     )
 
     result_start, between_results, result_end = append([call("", 2)], _RESULT, _RESULT).split(_TEXT)
-    heads = [
-        _convert_head(render, system, tools, user_start + _TEXT + user_end)
-        for tools in (True, False)
-        for system in (True, False)
-    ]
+    first_turn = user_start + _TEXT + user_end
+
+    def head(tools: bool) -> str:
+        with_system = _convert_head(render, system=True, tools=tools, first_turn=first_turn)
+        without_system = _convert_head(render, system=False, tools=tools, first_turn=first_turn)
+        return _choose(".System", with_system, without_system)
 
     # A message's closing text is emitted only when the next message begins, so that a final assistant message stays
     # open as a prefill. Ollama uses the first text inside `if .ToolCalls` as the tag that marks a tool call.
     return "".join(
         (
-            _choose(".Tools", _choose(".System", *heads[:2]), _choose(".System", *heads[2:])),
+            _choose(".Tools", head(tools=True), head(tools=False)),
             '{{ $end := "" }}{{ $last := "" }}{{ range $message := .Messages }}',
             '{{ if eq .Role "user" }}{{ $end }}' + _escape(user_start) + "{{ .Content }}" + _end_with(user_end),
             '{{ else if eq .Role "assistant" }}{{ $end }}' + _escape(answer_start) + "{{ .Content }}",
@@ -127,4 +130,5 @@ def _escape(text: str) -> str:
 
 def quote_for_go(text: str) -> str:
     """Return a Go string literal of the text, with quotes, backslashes and control characters as hex escapes."""
-    return '"' + "".join(f"\\x{ord(char):02x}" if char in '"\\' or char < " " else char for char in text) + '"'
+    escaped = re.sub(r'["\\\x00-\x1f]', lambda match: f"\\x{ord(match[0]):02x}", text)
+    return f'"{escaped}"'

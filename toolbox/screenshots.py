@@ -10,6 +10,7 @@ import re
 import subprocess
 import sys
 import time
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -40,10 +41,17 @@ def take_dashboard(browser: Any, run: Path) -> None:
     page.close()
 
 
+def read_address(output: Iterable[str]) -> str:
+    for line in output:
+        if match := re.search(r"http://\S+", line):
+            return match[0]
+    raise RuntimeError("`haloforge ui` printed no address")
+
+
 def take_page(browser: Any, run: Path) -> None:
     with subprocess.Popen([sys.executable, "-m", "haloforge", "ui", run], stdout=subprocess.PIPE, text=True) as server:
         try:
-            address = next(found[0] for line in server.stdout or () if (found := re.search(r"http://\S+", line)))
+            address = read_address(server.stdout or ())
             page = browser.new_page(viewport={"width": WIDTH, "height": 1250})
             page.goto(address)
             page.locator("#grid td", has_text="2/2").first.click()

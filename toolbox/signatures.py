@@ -33,9 +33,8 @@ def add_releases(commits: list[str]) -> None:
     releases = read_signatures()
     for commit in commits:
         with TemporaryDirectory() as folder:
-            subprocess.run(
-                ["tar", "-x"], input=subprocess.check_output(["git", "archive", commit]), cwd=folder, check=True
-            )
+            archive = subprocess.check_output(["git", "archive", commit])
+            subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
             environment = os.environ | {"PYTHONPATH": folder}
             listed = subprocess.check_output([sys.executable, "-P", __file__], cwd=folder, env=environment, text=True)
         releases |= dict.fromkeys(listed.splitlines(), commit)

@@ -84,14 +84,17 @@ def find_config_inside(name: str) -> Path:
 def require_bounded_run(resolved: ResolvedConfig[RaftConfig], allow_weak: bool) -> None:
     """Raise BadInput if a setting breaks these limits. Config files count too: the assistant may have written them."""
     resolve_run_folder(resolved.config.output_dir)
-    for key, value in schema.find_changed_values(RaftConfig, resolved.config.model_dump(mode="json")).items():
+    changed = schema.find_changed_values(RaftConfig, resolved.config.model_dump(mode="json"))
+    for key, value in changed.items():
         if key in INPUT_KEYS:
             names = value.values() if isinstance(value, dict) else [value]
             for name in names:
                 _require_input_inside(name)
 
-        reaches_out = key in USER_KEYS or (key in ALLOWED_VALUES and value not in ALLOWED_VALUES[key])
-        if reaches_out and not _is_shipped(resolved, key) and not (key == "allow_weak" and allow_weak):
+        has_unsafe_value = key in ALLOWED_VALUES and value not in ALLOWED_VALUES[key]
+        reaches_out = key in USER_KEYS or has_unsafe_value
+        is_granted_by_user = key == "allow_weak" and allow_weak
+        if reaches_out and not is_granted_by_user and not _is_shipped(resolved, key):
             raise BadInput(
                 f"this value of {key} may reach beyond the sandbox: leave it out, or ask the user to start the run "
                 "with `haloforge raft train`"
@@ -109,5 +112,10 @@ def _require_input_inside(name: str) -> None:
 
     A name that exists in neither place is allowed: it is a hub id, or the run will reject it.
     """
-    if not resolve_inside(name.removeprefix(paths.BUILTIN_PREFIX)).exists() and (paths.home() / name).exists():
-        resolve_inside(paths.home() / name)
+    in_working_directory = resolve_inside(name.removeprefix(paths.BUILTIN_PREFIX))
+    if in_working_directory.exists():
+        return
+
+    in_home = paths.home() / name
+    if in_home.exists():
+        resolve_inside(in_home)

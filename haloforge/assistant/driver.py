@@ -61,8 +61,9 @@ def _drive(resolved: ResolvedConfig[RaftConfig]) -> None:
     """The driver process: take the locks, report the start to `launch_driver`, and run the job."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
     folder = paths.resolve_output(resolved.config.output_dir)
+    locks = {paths.home() / ONE_RUN_LOCK: str(folder), folder / DRIVER_LOCK: name_this_process()}
     with exit_on_error(quiet=True), ExitStack() as exit_stack:
-        for lock, text in ((paths.home() / ONE_RUN_LOCK, str(folder)), (folder / DRIVER_LOCK, name_this_process())):
+        for lock, text in locks.items():
             lock.parent.mkdir(parents=True, exist_ok=True)
             try:
                 exit_stack.enter_context(closing(FileLock(lock))).write(text)
@@ -85,8 +86,12 @@ def start_run(run: str, config: str, settings: dict[str, Any], dry_run: bool, al
     folder = resolve_run_folder(run)
     _require_free(folder)
     name = paths.format_path(folder)
-    overrides = schema.flatten(settings) | {"output_dir": str(folder)} | ({"allow_weak": True} if allow_weak else {})
-    resolved = raft.resolve_config(str(find_config_inside(config)) if config else None, overrides)
+
+    overrides = schema.flatten(settings) | {"output_dir": str(folder)}
+    if allow_weak:
+        overrides["allow_weak"] = True
+    config_file = str(find_config_inside(config)) if config else None
+    resolved = raft.resolve_config(config_file, overrides)
     require_bounded_run(resolved, allow_weak)
     require_packages(*RUN_PACKAGES)
 

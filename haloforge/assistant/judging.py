@@ -46,7 +46,9 @@ class Submission:
 
         code = open_notebook(self.code or read_text(find_text_file(self.code_file), "code"))
         require_size("code", len(code.encode(errors="replace")))
-        return Answer(code, self.fixed, not has_fences(code)) if self.fixed else make_answer(code, self._read_row())
+        if self.fixed:
+            return Answer(code, self.fixed, as_it_stands=not has_fences(code))
+        return make_answer(code, self._read_row())
 
     def _read_row(self) -> dict[str, Any]:
         language = parse_language(self.language or Path(self.code_file).suffix.removeprefix("."))

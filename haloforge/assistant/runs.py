@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable
 from dataclasses import asdict
 from functools import partial
@@ -72,32 +73,36 @@ def list_verdicts(run: str, cycle: int | None, verdict: str, held_out: bool, pag
     if cycle not in cycles:
         raise BadInput(f"cycle {cycle} has no such verdicts; the first that has is {cycles[0]}, the last {cycles[-1]}")
 
-    rows = (
-        row for row in folder.rows(cycle, file_kind).read() if verdict in ("", row["status"]) and id in ("", row["id"])
-    )
-    describe = partial(_describe_sample, most=MAX_SINGLE_CHARACTERS if id else MAX_LISTED_CHARACTERS)
+    rows = folder.rows(cycle, file_kind).read()
+    if verdict:
+        rows = (row for row in rows if row["status"] == verdict)
+    if id:
+        rows = (row for row in rows if row["id"] == id)
+    describe = partial(_describe_sample, max_length=MAX_SINGLE_CHARACTERS if id else MAX_LISTED_CHARACTERS)
     return {"cycle": cycle, **select_page(rows, page, describe)}
 
 
 def stop_run(run: str) -> Reply:
     folder = _find_run(run)
     result = stopping.stop_run(folder)
-    return asdict(stopping.stop_run(folder, DRIVER_LOCK) if result.state == "not_running" else result)
+    if result.state == "not_running":  # it may not have locked its folder yet
+        result = stopping.stop_run(folder, DRIVER_LOCK)
+    return asdict(result)
 
 
-def _describe_sample(row: dict[str, Any], most: int) -> Reply:
+def _describe_sample(row: dict[str, Any], max_length: int) -> Reply:
     summary = summarise_verdict(parse_verdict_row(row), row["completion"])
     texts = {"reason": summary["reason"], "prompt": row["prompt"], "answer": row["completion"]}
-    return {"id": row["id"], **summary, **{name: cut_text(text, most) for name, text in texts.items()}}
+    return {"id": row["id"], **summary, **{name: cut_text(text, max_length) for name, text in texts.items()}}
 
 
 def _find_run(run: str) -> Path:
     folder = resolve_run_folder(run)
     if is_run_folder(folder) or (folder / DRIVER_LOCK).exists():
         return folder
-    run_folders = sorted(
-        {str(path) for pattern in RUN_FOLDER_PATTERNS for path in Path().glob(pattern) if is_run_folder(path)}
-    )
+
+    candidates = {path for pattern in RUN_FOLDER_PATTERNS for path in Path().glob(pattern)}
+    run_folders = sorted(str(path) for path in candidates if is_run_folder(path))
     raise BadInput(f"{run} is not the folder of a RAFT run; found here: {', '.join(run_folders) or 'none'}")
 
 
@@ -113,11 +118,11 @@ def select_page(rows: Iterable[RowT], page: int, describe: Callable[[RowT], Repl
         if (total - 1) // PAGE_ROWS + 1 == page:
             page_rows.append(describe(row))
 
-    pages = max(1, -(-total // PAGE_ROWS))
+    pages = max(1, math.ceil(total / PAGE_ROWS))
     if page > pages:
         raise BadInput(f"page is {page}, and the last one is {pages}")
     return {"total": total, "page": page, "pages": pages, "rows": page_rows}
 
 
-def cut_text(text: str, most: int) -> str:
-    return text if len(text) <= most else f"{text[:most]}… ({len(text) - most} more characters)"
+def cut_text(text: str, max_length: int) -> str:
+    return text if len(text) <= max_length else f"{text[:max_length]}… ({len(text) - max_length} more characters)"

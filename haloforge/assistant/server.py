@@ -90,7 +90,7 @@ class Tools:
         """List the user's tasks, or read one whole. Verify answers to them by `task`."""
         if fixed_task := self._find_task(task):
             return _describe_task(fixed_task, MAX_TASK_CHARACTERS)
-        return select_page(self._fixed.values(), page, partial(_describe_task, most=runs.MAX_LISTED_CHARACTERS))
+        return select_page(self._fixed.values(), page, partial(_describe_task, max_length=runs.MAX_LISTED_CHARACTERS))
 
     async def start_run(
         self,
@@ -145,7 +145,8 @@ class _StrictServer(MCPServer):
     async def call_tool(self, name: str, arguments: dict[str, Any], context: Any = None) -> Any:
         for tool in await self.list_tools():
             parameters = tool.input_schema["properties"]
-            if tool.name == name and (unknown := sorted(arguments.keys() - parameters)):
+            unknown = sorted(arguments.keys() - parameters)
+            if tool.name == name and unknown:
                 raise ToolError(f"{name} does not take {', '.join(unknown)}; it takes {', '.join(parameters)}")
         return await super().call_tool(name, arguments, context)
 
@@ -185,5 +186,5 @@ def _add_tool(server: MCPServer, name: str, tool: Callable[..., Awaitable[Reply]
     server.add_tool(answer, name, description=inspect.getdoc(tool), annotations=hints, structured_output=False)
 
 
-def _describe_task(task: Task, most: int) -> Reply:
-    return {"task": task.id, "language": task.language, "prompt": cut_text(task.text, most)}
+def _describe_task(task: Task, max_length: int) -> Reply:
+    return {"task": task.id, "language": task.language, "prompt": cut_text(task.text, max_length)}

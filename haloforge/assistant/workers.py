@@ -35,7 +35,7 @@ def build_module_command(module: str) -> list[str]:
 
 class _Worker:
     def __init__(self) -> None:
-        self._wire, worker_end = Pipe()
+        self._connection, worker_end = Pipe()
         with worker_end:
             self.process = subprocess.Popen(
                 [*build_module_command(__name__), str(worker_end.fileno())],
@@ -47,8 +47,8 @@ class _Worker:
 
     def ask(self, call: Callable[[], Reply]) -> Reply | HaloforgeError:
         try:
-            self._wire.send(call)
-            return self._wire.recv()
+            self._connection.send(call)
+            return self._connection.recv()
         except (EOFError, OSError):
             raise RunStopped("the process that worked on the call has ended; call again") from None
 
@@ -61,7 +61,7 @@ class Workers:
     """A pool that runs up to `count` calls at once. `timeout_s` limits each call, including its time in the queue."""
 
     def __init__(self, count: int, timeout_s: float, reuse: bool = True) -> None:
-        self._turns = asyncio.Semaphore(count)
+        self._slots = asyncio.Semaphore(count)
         self._timeout_s = timeout_s
         self._reuse = reuse
         self._idle: list[_Worker] = []
@@ -69,7 +69,7 @@ class Workers:
     async def run(self, function: Callable[..., Reply], *arguments: Any) -> Reply:
         """Call the function in a worker. The function and its arguments must be picklable. Raises HaloforgeError."""
         try:
-            async with asyncio.timeout(self._timeout_s), self._turns:
+            async with asyncio.timeout(self._timeout_s), self._slots:
                 reply = await self._ask_worker(partial(function, *arguments))
         except TimeoutError:
             raise RunStopped(

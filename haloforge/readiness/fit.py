@@ -57,12 +57,20 @@ def assess_model(model: KnownModel, machine: HardwareBudget) -> ModelFit | None:
             needed_bytes = {"raft": need.engine + need.trainer, "sft": need.trainer, "sample": need.engine}
             passable = quick = fits = {use: size <= machine.ram for use, size in needed_bytes.items()}
 
-    uses = (frozenset(use for use, is_possible in flags.items() if is_possible) for flags in (fits, quick, passable))
-    return ModelFit(least_gpu, *uses)
+    return ModelFit(
+        least_gpu, uses=_select_uses(fits), quick_uses=_select_uses(quick), passable_uses=_select_uses(passable)
+    )
+
+
+def _select_uses(is_possible: dict[str, bool]) -> frozenset[str]:
+    return frozenset(use for use in is_possible if is_possible[use])
 
 
 def _is_quick(sizing: Sizing) -> bool:
-    return sizing.fits() and (plan := sizing.plan()).samples >= WANTED_SAMPLES and plan.sleep_mode != "restart"
+    if not sizing.fits():
+        return False
+    plan = sizing.plan()
+    return plan.samples >= WANTED_SAMPLES and plan.sleep_mode != "restart"
 
 
 def _is_passable(sizing: Sizing) -> bool:
@@ -111,30 +119,39 @@ def recommend_models(
     Args:
         any_licence: also choose models that do not allow commercial use, or whose licence is not known.
     """
-    max_weights = float("inf") if machine.gpus else MAX_CPU_WEIGHTS
-    sized_models = [(model.shape.weights, model) for model in models if model.id and model.shape]
-    families: dict[str, list[tuple[KnownModel, ModelFit]]] = {model.family: [] for _, model in sized_models}
-    for size, model in sorted(sized_models, key=lambda pair: pair[0]):
-        if size <= max_weights and not explain_unusable(model) and (model_fit := assess_model(model, machine)):
-            families[model.family] += [(model, model_fit)] if use in model_fit.uses else []
+    families = _list_fitting_by_family(models, machine, use)
 
     def is_allowed(model: KnownModel) -> bool:
         return any_licence or model.allows_commercial_use
 
-    recommended = [model for fits in families.values() for model in _list_quick(fits, use, is_allowed)[-1:]]
-    recommended = recommended or [
-        model
-        for fits in families.values()
-        for model in [candidate for candidate, _ in fits if is_allowed(candidate)][-1:]
-    ]
-    recommended.sort(
-        key=lambda candidate: (
-            not candidate.for_cpu or bool(machine.gpus),
-            not candidate.for_programs,
-            candidate.support is None,
-        )
-    )
-    return recommended[:count]
+    def rank(model: KnownModel) -> tuple[bool, bool, bool]:
+        suits_cpu_machine = model.for_cpu and not machine.gpus
+        return not suits_cpu_machine, not model.for_programs, model.support is None
+
+    largest_quick = []
+    largest_fitting = []
+    for family in families:
+        allowed = [model for model, _ in family if is_allowed(model)]
+        largest_fitting += allowed[-1:]
+        largest_quick += _list_quick(family, use, is_allowed)[-1:]
+    return sorted(largest_quick or largest_fitting, key=rank)[:count]
+
+
+def _list_fitting_by_family(
+    models: Iterable[KnownModel], machine: HardwareBudget, use: str
+) -> list[list[tuple[KnownModel, ModelFit]]]:
+    """Return, for each family, the models that the machine can use in this way, the smallest first."""
+    max_weights = float("inf") if machine.gpus else MAX_CPU_WEIGHTS
+    sized_models = [(model.shape.weights, model) for model in models if model.id and model.shape]
+    families: dict[str, list[tuple[KnownModel, ModelFit]]] = {model.family: [] for _, model in sized_models}
+
+    for size, model in sorted(sized_models, key=lambda pair: pair[0]):
+        if size > max_weights or explain_unusable(model):
+            continue
+        model_fit = assess_model(model, machine)
+        if model_fit and use in model_fit.uses:
+            families[model.family].append((model, model_fit))
+    return list(families.values())
 
 
 def _list_quick(

@@ -40,7 +40,9 @@ def check_processor(machine: Machine) -> Check:
 
 def check_memory(machine: Machine) -> Check:
     total = machine.memory("MemTotal")
-    limit, free = (read_memory_bytes(machine.root, field) for field in ("MemTotal", "MemAvailable"))
+    limit = read_memory_bytes(machine.root, "MemTotal")
+    free = read_memory_bytes(machine.root, "MemAvailable")
+
     description = f"{total / GIB:.1f} GiB, {free / GIB:.1f} free"
     if limit < total:
         description += f"; this container or job may use {limit / GIB:.1f}"

@@ -11,6 +11,7 @@ from haloforge.hardware.devices import read_kernel_file
 from haloforge.judge import sandbox
 from haloforge.judge.sandbox import kernel
 
+CAP_SYS_ADMIN = 1 << 21
 _EVERYWHERE = (
     "kernel exploits: samples share the node's kernel; use virtual machines as nodes if samples may be malicious",
     "side channels between processes on the same cores",
@@ -51,14 +52,15 @@ def list_missing_for_ns() -> list[str]:
 
 
 def list_missing_for_landlock() -> list[str]:
-    if (abi := kernel.landlock_abi()) == 0:
+    abi = kernel.landlock_abi()
+    if abi == 0:
         return ["Landlock: off in this kernel (boot with lsm=landlock,…) or refused by the container's seccomp"]
     return [f"Landlock ABI 6: this kernel has {abi}; Linux 6.12 has it"] if abi < 6 else []
 
 
 def _needs_admin() -> Iterator[str]:
-    # Bit 21 of the effective capabilities is CAP_SYS_ADMIN.
-    if not int(_status("CapEff") or "0", 16) >> 21 & 1:
+    capabilities = int(_status("CapEff") or "0", 16)
+    if not capabilities & CAP_SYS_ADMIN:
         yield (
             "CAP_SYS_ADMIN: this root user is a container's; start the container with --cap-add SYS_ADMIN "
             "--security-opt seccomp=unconfined, or run as an ordinary user where user namespaces are allowed"
@@ -80,6 +82,7 @@ def _needs_everywhere() -> Iterator[str]:
             "a seccomp profile is active (a container's?), and most profiles refuse namespaces and mounts: start the "
             "container with --security-opt seccomp=unconfined, in Kubernetes seccompProfile: Unconfined"
         )
+
     masked = list_masked_proc()
     if masked:
         yield (
@@ -87,9 +90,13 @@ def _needs_everywhere() -> Iterator[str]:
             "ordinary user cannot mount a new one: start the container with --security-opt systempaths=unconfined, in "
             "Kubernetes procMount: Unmasked"
         )
-    if (profile := read_kernel_file("/proc/self/attr/current")) not in ("", "unconfined", "kernel"):
+
+    profile = read_kernel_file("/proc/self/attr/current")
+    if profile not in ("", "unconfined", "kernel"):
         yield f"a security profile is active ({profile}); if it denies mounts, use --security-opt apparmor=unconfined"
-    if tuple(map(int, re.findall(r"\d+", platform.release())[:2])) < (5, 12):
+
+    kernel_version = tuple(map(int, re.findall(r"\d+", platform.release())[:2]))
+    if kernel_version < (5, 12):
         yield f"Linux 5.12 or newer (for mount_setattr): this is {platform.release()}"
 
 
@@ -101,5 +108,8 @@ def list_masked_proc() -> list[str]:
 
 def _status(field: str) -> str | None:
     """Return a field of /proc/self/status, or None if it is missing."""
-    lines = read_kernel_file("/proc/self/status").splitlines()
-    return next((line.split(":", 1)[1].strip() for line in lines if line.startswith(f"{field}:")), None)
+    for line in read_kernel_file("/proc/self/status").splitlines():
+        name, _, value = line.partition(":")
+        if name == field:
+            return value.strip()
+    return None

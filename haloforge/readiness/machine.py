@@ -51,8 +51,10 @@ class Machine:
         """The vendors of GPUs that are plugged in but that no driver reports; empty if GPUs are hidden on purpose."""
         if self.hidden_by:
             return ()
+
+        pci_devices = self.root.glob("sys/bus/pci/devices/*")
         # PCI class 0x03 is "display controller".
-        displays = [d for d in self.root.glob("sys/bus/pci/devices/*") if self.text(d / "class").startswith("0x03")]
+        displays = [device for device in pci_devices if self.text(device / "class").startswith("0x03")]
         vendors = {GPU_VENDORS.get(self.text(device / "vendor"), "") for device in displays}
         return tuple(sorted(vendors - {""} - {gpu.vendor for gpu in self.gpus}))
 

@@ -5,32 +5,28 @@ Each part runs in its own process, so one that fails or hangs does not stop the 
 
 from __future__ import annotations
 
-import getpass
 import json
 import os
-import re
 import signal
-import socket
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-import haloforge
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.files import write_text
-from haloforge.core.secrecy import hide_secrets
 from haloforge.hardware.sizing import measure_hardware
 from haloforge.judge import sandbox
 from haloforge.processes import leash
 from haloforge.progress.terminal import show
 from haloforge.readiness import format_checks, hardware, on_device, placement_trial, software
 from haloforge.readiness.machine import Machine
+from haloforge.readiness.redaction import redact
 from haloforge.run.versions import collect_versions
 
 PUBLIC_MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
@@ -48,10 +44,6 @@ QUESTIONS = {
     "eager": "How quick is the engine without graphs?",
 }
 """The report's questions, by the name of their measurement in on_device.py."""
-_PATH = re.compile(r"(?<![\w>/.])(?:~|/(?!(?:usr|dev|sys|proc|opt/rocm)\b)(?=[\w.]))[^\s\"',:;)\\]*")
-"""Matches a path that starts with `~` or `/`, except system paths such as /usr and /dev, which are not private."""
-_ADDRESS = re.compile(r"(?<![\w.+-])(?!127\.)(?:\d{1,3}\.){3}\d{1,3}(?![\w.-])")
-"""Matches an IPv4 address, except loopback addresses and parts of longer version numbers."""
 
 
 @dataclass(frozen=True)
@@ -99,7 +91,10 @@ def find_model_folder(model: str | None) -> tuple[str, str]:
         if model:
             raise
         return f"a tiny untrained one, because {PUBLIC_MODEL} cannot be had: {e}", ""
-    return "a folder of the user's" if model and Path(model).exists() else model or PUBLIC_MODEL, start.base_dir
+
+    if model and Path(model).exists():
+        return "a folder of the user's", start.base_dir
+    return model or PUBLIC_MODEL, start.base_dir
 
 
 def list_parts(model: str, scratch: str) -> Iterator[tuple[str, list[str]]]:
@@ -125,10 +120,11 @@ def run_part(part: str, arguments: Sequence[str], deadline: float, token: str) -
         return PartOutcome(part, {"not finished": "the time was up", **seconds}, log)
     if exit_code:
         failed_steps = [line.strip() for line in lines if "[FAIL]" in line]
-        return PartOutcome(
-            part, {"failed": (failed_steps or log.splitlines()[-1:] or [f"exit code {exit_code}"])[0], **seconds}, log
-        )
-    figures = next((json.loads(line) for line in reversed(lines) if line.startswith('{"')), {"passed": ""})
+        reasons = [*failed_steps, *log.splitlines()[-1:], f"exit code {exit_code}"]  # the most telling first
+        return PartOutcome(part, {"failed": reasons[0], **seconds}, log)
+
+    json_lines = [line for line in lines if line.startswith('{"')]
+    figures = json.loads(json_lines[-1]) if json_lines else {"passed": ""}
     return PartOutcome(part, figures | seconds)
 
 
@@ -178,22 +174,3 @@ def format_report(model: str, outcomes: Sequence[PartOutcome]) -> Iterator[str]:
         "answers": {outcome.part: outcome.figures for outcome in outcomes},
     }
     yield from ("", "## The same for programs", "", "```json", json.dumps(figures), "```")
-
-
-def redact(text: str, folders: Mapping[str, str]) -> str:
-    """Replace private data with labels. `folders` maps further paths to their labels."""
-    text = hide_secrets(text, wary=True)
-    labels = {sys.base_prefix: "python", sys.prefix: "python", haloforge.__path__[0]: "haloforge", **folders}
-    # Replace longer paths first, since they may contain shorter ones.
-    for folder in sorted(labels, key=len, reverse=True):
-        text = text.replace(folder, f"<{labels[folder]}>") if folder.count("/") > 1 else text
-    for folder in sorted({str(Path.cwd()), str(Path.home())} - {"/"}, key=len, reverse=True):
-        text = text.replace(folder, "/private")  # `_PATH` stops at spaces, so swap in a path without any
-    text = _ADDRESS.sub("<address>", _PATH.sub("<path>", text))
-
-    names = {socket.gethostname(): "<host>"}
-    with suppress(KeyError, OSError):  # a user without a name
-        names[getpass.getuser()] = "<user>"
-    for name, label in names.items():
-        text = text if name == "root" else re.sub(rf"(?<![\w<-]){re.escape(name)}(?![\w>-])", label, text)
-    return text

@@ -56,9 +56,11 @@ def measure_memory(model: str, folder: Path) -> Figures:
         *machine.root.glob("sys/class/drm/renderD*/device/mem_info_*"),
         Path("sys/module/ttm/parameters/pages_limit"),
     ]
-    figures: Figures = {
-        f"kernel: {file.name}": number for file in files if (number := machine.number(file)) is not None
-    }
+    figures: Figures = {}
+    for file in files:
+        number = machine.number(file)
+        if number is not None:
+            figures[f"kernel: {file.name}"] = number
     figures |= {"kernel: MemTotal": machine.memory("MemTotal"), "kernel: MemAvailable": machine.memory("MemAvailable")}
 
     for gpu in machine.gpus:
@@ -114,14 +116,13 @@ def make_examples(model: str) -> list[TrainingExample]:
     rng = random.Random(0)
     vocabulary_size = len(load_tokenizer(model))
     count, max_answer_tokens = (64, 200) if has_gpu() else (16, 60)
-    return [
-        TrainingExample(
-            str(n),
-            tuple(rng.choices(range(vocabulary_size), k=20)),
-            tuple(rng.choices(range(vocabulary_size), k=rng.randint(8, max_answer_tokens))),
-        )
-        for n in range(count)
-    ]
+
+    examples = []
+    for number in range(count):
+        prompt = rng.choices(range(vocabulary_size), k=20)
+        answer = rng.choices(range(vocabulary_size), k=rng.randint(8, max_answer_tokens))
+        examples.append(TrainingExample(str(number), tuple(prompt), tuple(answer)))
+    return examples
 
 
 def measure_training(model: str, folder: Path) -> Figures:
@@ -154,20 +155,24 @@ def take_step(model: str, folder: Path) -> Figures:
     report = _load_trainer(model).update(make_examples(model)[:4], plan, folder / "adapter", log.append)
     if not report.weight_change:
         raise RunStopped("an optimizer step changed no weight")
-    if not math.isclose(tiled_loss := log[0]["train_loss"], report.loss_before, rel_tol=LOSS_TOLERANCE):
+
+    tiled_loss = log[0]["train_loss"]
+    if not math.isclose(tiled_loss, report.loss_before, rel_tol=LOSS_TOLERANCE):
         raise RunStopped(f"the tiled loss is {tiled_loss:.4f}, but whole logits give {report.loss_before:.4f}")
     return {"tiled loss": tiled_loss, "loss before": report.loss_before, "loss after": report.loss_after}
 
 
 async def draw_sample(model: str, folder: Path) -> Figures:
     """Generate one sample with the adapter of `take_step`, from an engine started as in a run."""
-    engine = _make_engine(model, folder, None)
+    engine = _make_engine(model, folder, eagerly=None)
     try:
         await engine.start()
         await engine.load_adapter(folder / "adapter", 1)
         check_tensors(await engine.inspect_adapter())
-        request = SampleRequest("0", Task("0", TEST_PROMPT), 0, 0, seed=0, temperature=1.0, max_new_tokens=8)
-        return {"tokens": len((await engine.sample(request)).token_ids)}
+        task = Task("0", TEST_PROMPT)
+        request = SampleRequest("0", task, cycle=0, index=0, seed=0, temperature=1.0, max_new_tokens=8)
+        sample = await engine.sample(request)
+        return {"tokens": len(sample.token_ids)}
     finally:
         await engine.close()
 
@@ -220,10 +225,10 @@ async def _measure_engine(model: str, folder: Path, eagerly: bool) -> Figures:
         tensor_check = await engine.inspect_adapter()
         figures["LoRA"] = f"{tensor_check.matched} tensors equal" if tensor_check.ok else f"differs: {tensor_check}"
         figures["tokens per second with LoRA"] = await _speed(engine, settings.max_num_seqs)
+
         trainer_logprobs = json.loads((folder / "scores.json").read_text())
-        figures["nats per token from the trainer, rms"] = rms_difference(
-            await engine.score(make_examples(model)), trainer_logprobs
-        )
+        engine_logprobs = await engine.score(make_examples(model))
+        figures["nats per token from the trainer, rms"] = rms_difference(engine_logprobs, trainer_logprobs)
 
         if gpu:  # the KV cache has a fixed size; the rest is weights, graphs and activations
             used_bytes = next(iter(devices.detect_gpus())).used_bytes - gpu.used_bytes
@@ -235,17 +240,17 @@ async def _measure_engine(model: str, folder: Path, eagerly: bool) -> Figures:
 
 async def _speed(engine: VllmEngine, at_once: int) -> int:
     """Return the tokens per second of the second of two rounds, because the first one compiles."""
+    task = Task("speed", TEST_PROMPT)
     tokens = 0
     seconds = 1.0
     for round_index in range(2):
         requests = [
-            SampleRequest(
-                f"{round_index}/{n}", Task("speed", TEST_PROMPT), 0, n, seed=n, temperature=1.0, max_new_tokens=100
-            )
+            SampleRequest(f"{round_index}/{n}", task, cycle=0, index=n, seed=n, temperature=1.0, max_new_tokens=100)
             for n in range(at_once)
         ]
         start_time = time.monotonic()
-        tokens = sum(len(sample.token_ids) for sample in await asyncio.gather(*map(engine.sample, requests)))
+        samples = await asyncio.gather(*map(engine.sample, requests))
+        tokens = sum(len(sample.token_ids) for sample in samples)
         seconds = time.monotonic() - start_time
     return round(tokens / seconds)
 
@@ -276,7 +281,9 @@ def main(name: str, model: str, folder: str) -> None:
     os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")  # as in the trainer actor; must be set before torch loads
     show_one_gpu()
     os.environ.update(formats.detect_device(bool(devices.detect_gpus())).variables)
-    print(json.dumps(MEASUREMENTS[name](model or ensure_untrained_model(), Path(folder))), flush=True)
+
+    figures = MEASUREMENTS[name](model or ensure_untrained_model(), Path(folder))
+    print(json.dumps(figures), flush=True)
 
 
 if __name__ == "__main__":

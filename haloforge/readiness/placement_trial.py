@@ -45,7 +45,8 @@ def measure_used_bytes() -> int:
     used = 0
     for process in psutil.Process().children(recursive=True):
         with suppress(psutil.Error):
-            used += process.memory_info().rss if process.name().startswith(_PROCESS_NAMES) else 0
+            if process.name().startswith(_PROCESS_NAMES):
+                used += process.memory_info().rss
     return used
 
 
@@ -82,9 +83,8 @@ def count_planned_bytes(sizing: Sizing) -> int:
         return engine_bytes + trainer_bytes
 
     # Engine and trainer take turns. The idle trainer, and an engine that only sleeps, keep their runtime overhead.
-    return max(
-        engine_bytes + TRAINER_RUNTIME_BYTES, trainer_bytes + ENGINE_RUNTIME_BYTES * (plan.sleep_mode == "sleep")
-    )
+    idle_engine_bytes = ENGINE_RUNTIME_BYTES if plan.sleep_mode == "sleep" else 0
+    return max(engine_bytes + TRAINER_RUNTIME_BYTES, trainer_bytes + idle_engine_bytes)
 
 
 async def try_placement(config: RaftConfig, steps: Steps) -> dict[str, Any]:
@@ -107,7 +107,8 @@ async def try_placement(config: RaftConfig, steps: Steps) -> dict[str, Any]:
 
         cycle = folder.cycle(1)
         kept_ids = {row["id"] for row in folder.rows(1, "kept").read()}
-        trained_tokens = sum(len(row["token_ids"]) for row in folder.rows(1, "samples").read() if row["id"] in kept_ids)
+        kept_rows = (row for row in folder.rows(1, "samples").read() if row["id"] in kept_ids)
+        trained_tokens = sum(len(row["token_ids"]) for row in kept_rows)
         sync_check = cycle["swap"]["proof"]
         assert sync_check is not None
         return {
@@ -125,10 +126,12 @@ def main(placement: str, model: str, folder: str) -> int:
     if measure_hardware().gpus:  # fill the GPU as a real run would
         samples = REQUESTS_ON_GPU // selftest_steps.PROMPT_COUNT
         config = config.with_values({"generation.kv_cache_gib": None, "raft.samples_per_prompt": samples})
+
     try:
-        print(json.dumps(asyncio.run(try_placement(config, Steps(FULL_STEPS, verbose=True)))), flush=True)
+        figures = asyncio.run(try_placement(config, Steps(FULL_STEPS, verbose=True)))
     except StepFailed:
         return 1
+    print(json.dumps(figures), flush=True)
     return 0
 
 

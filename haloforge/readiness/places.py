@@ -51,7 +51,9 @@ def check_disks(places: dict[str, Path]) -> Iterator[Check]:
 
 def check_shared_memory(folder: Path) -> Check:
     if not folder.is_dir():
-        return Check("/dev/shm", "absent, so Ray keeps its objects on the disk", False, "mount a tmpfs there")
+        return Check(
+            "/dev/shm", "absent, so Ray keeps its objects on the disk", good=False, remedy="mount a tmpfs there"
+        )
     usage = shutil.disk_usage(folder)
     description = f"{usage.free / GIB:.1f} of {usage.total / GIB:.1f} GiB free"
     remedy = "start the container with --shm-size=8g or --ipc=host; outside of one, remove old files there"
@@ -75,7 +77,7 @@ def check_ports(machine: Machine, dashboard: int) -> Check:
     try:
         socket.create_server(("127.0.0.1", dashboard)).close()
     except PermissionError as e:
-        return Check("ports", f"cannot listen on this machine: {e.strerror}", False, "allow local sockets")
+        return Check("ports", f"cannot listen on this machine: {e.strerror}", good=False, remedy="allow local sockets")
     except OSError:
         return Check("ports", f"{dashboard} is taken: the next run's dashboard gets the next free port")
     return Check("ports", f"{dashboard} is free for the dashboard")
@@ -97,5 +99,5 @@ def check_hub(machine: Machine, ask: bool) -> Check:
         huggingface_hub.get_session().head(constants.ENDPOINT, timeout=10)
     except Exception as e:  # the exception types depend on which HTTP library the hub client uses
         remedy = "set HTTPS_PROXY for a proxy or HF_ENDPOINT for a mirror, or copy model folders here and name them"
-        return Check("hub", f"{constants.ENDPOINT} cannot be reached: {summarise_error(e)}", False, remedy)
+        return Check("hub", f"{constants.ENDPOINT} cannot be reached: {summarise_error(e)}", good=False, remedy=remedy)
     return Check("hub", f"{constants.ENDPOINT} answers")

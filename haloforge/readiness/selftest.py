@@ -13,8 +13,8 @@ from haloforge.jobs.restarts import START_PAUSE_S
 from haloforge.progress.terminal import Terminated, show
 
 SMOKE_STEPS = ("Import modules", "Sandbox", "Verify programs", "Read a config", "Start Ray")
-STANDARD_STEPS = (*SMOKE_STEPS, "Load the model", "Sample and judge")
-FULL_STEPS = (*STANDARD_STEPS, "Train, swap and prove", "Train with the tiled loss")
+STANDARD_STEPS = (*SMOKE_STEPS, "Load the model", "Sample and verify")
+FULL_STEPS = (*STANDARD_STEPS, "Train and sync weights", "Train with the tiled loss")
 STEPS = {"smoke": SMOKE_STEPS, "standard": STANDARD_STEPS, "full": FULL_STEPS}
 SEPARATOR_LINE = "=" * 60
 FALLBACK_ADVICE = "`haloforge doctor` checks the machine; --verbose shows the traceback"
@@ -42,7 +42,8 @@ class Steps:
         try:
             yield details
         except Exception as error:
-            if isinstance(cause := find_first_error(error), Terminated):
+            cause = find_first_error(error)
+            if isinstance(cause, Terminated):
                 raise
             self.ended[name] = False
             show(
@@ -79,4 +80,5 @@ def explain_failure(error: BaseException) -> list[str]:
     """Return lines on why a step failed and what to do; haloforge's own errors say both."""
     if isinstance(error, HaloforgeError):
         return str(error).splitlines()
-    return [f"{type(error).__name__}: {str(error).partition(chr(10))[0]}", f"→ {FALLBACK_ADVICE}"]
+    first_line = str(error).partition("\n")[0]
+    return [f"{type(error).__name__}: {first_line}", f"→ {FALLBACK_ADVICE}"]

@@ -135,7 +135,7 @@ async def run_on_ray(steps: Steps, prepared: tuple[RaftConfig, PreparedRun] | No
 
 
 async def run_with_model(
-    steps: Steps, config: RaftConfig, prepared: PreparedRun, cluster: Cluster, until_end: AsyncExitStack
+    steps: Steps, config: RaftConfig, prepared: PreparedRun, cluster: Cluster, exit_stack: AsyncExitStack
 ) -> tuple[RunFolder, float]:
     """Run one cycle, stage by stage. Return its folder and the sampled tokens per second."""
     from haloforge.actors.group import start_actors
@@ -151,7 +151,7 @@ async def run_with_model(
         plan = await plan_cluster(
             cluster, config, prepared.start.base_dir, prepared.every_prompt, longest_prompt, sizes
         )
-        actors = await until_end.enter_async_context(start_actors(cluster, start, plan))
+        actors = await exit_stack.enter_async_context(start_actors(cluster, start, plan))
         trainer_dtype = "bfloat16" if plan.config.hardware.bf16 else "float32"
         details.append(
             f"placement {plan.gpus.describe()}; engine {plan.config.generation.dtype}, trainer {trainer_dtype}"
@@ -159,7 +159,7 @@ async def run_with_model(
 
     folder = RunFolder(prepared.output)
     folder.open()
-    until_end.enter_context(closing(folder))
+    exit_stack.enter_context(closing(folder))
     run = RaftRun(
         plan.config,
         folder,
@@ -172,7 +172,7 @@ async def run_with_model(
         control_of=make_control_folder(prepared.output.with_name("kept")),
     )
 
-    async with steps.timed_step("Sample and judge") as details:
+    async with steps.timed_step("Sample and verify") as details:
         stage = run.monitor.make_stage("generate & verify", 1)
         requests = run.training_prompts.make_requests(1)
         files = [run.folder.rows(1, name) for name in TRAINING_FILES]
@@ -183,9 +183,9 @@ async def run_with_model(
         details.append(f"{len(verified)} samples, {solved} right, {tokens_per_second:.0f} tokens per second")
 
     if steps.names == FULL_STEPS:
-        async with steps.timed_step("Train, swap and prove") as details:
+        async with steps.timed_step("Train and sync weights") as details:
             await run_raft(run)
-            details += describe_proof(folder)
+            details += describe_sync_check(folder)
     return folder, tokens_per_second
 
 
@@ -201,7 +201,7 @@ def make_control_folder(folder: Path) -> Path:
     return folder
 
 
-def describe_proof(folder: RunFolder) -> list[str]:
+def describe_sync_check(folder: RunFolder) -> list[str]:
     """Describe what training changed, and how well engine and trainer agree."""
     cycle = folder.cycle(1)
     sync_check = cycle["swap"]["proof"]

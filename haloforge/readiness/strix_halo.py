@@ -36,9 +36,8 @@ def check_any_amd(machine: Machine) -> Iterator[Check]:
         yield Check("amdsmi", "missing: without it vLLM and Ray see no AMD GPU", good=False, remedy=remedy)
 
     nodes = ["kfd", *(f"dri/{node.name}" for node in sorted(machine.root.glob("dev/dri/renderD*")))]
-    if inaccessible := [
-        f"/dev/{name}" for name in nodes if not os.access(machine.root / "dev" / name, os.R_OK | os.W_OK)
-    ]:
+    inaccessible = [f"/dev/{name}" for name in nodes if not os.access(machine.root / "dev" / name, os.R_OK | os.W_OK)]
+    if inaccessible:
         yield Check(
             "devices",
             f"this user cannot open {', '.join(inaccessible)}",
@@ -84,7 +83,10 @@ def check_memory_limit(machine: Machine) -> Check:
     if pages * PAGE_SIZE >= min(0.6 * installed_gib, recommended_gib) * GIB:
         return Check("gpu limit", description)
     return Check(
-        "gpu limit", f"{description}, which is the kernel's default", False, explain_setting_limit(recommended_gib)
+        "gpu limit",
+        f"{description}, which is the kernel's default",
+        good=False,
+        remedy=explain_setting_limit(recommended_gib),
     )
 
 
@@ -93,13 +95,13 @@ def check_kernel(machine: Machine) -> Check:
     numbers = tuple(map(int, re.findall(r"\d+", release)[:4]))
     if release.startswith(STALLING_KERNELS):
         remedy = "take another kernel, or add --set generation.safetensors_load_strategy=eager to runs"
-        return Check("kernel", f"{release} copies weights very slowly", False, remedy)
+        return Check("kernel", f"{release} copies weights very slowly", good=False, remedy=remedy)
 
     is_fixed_by_ubuntu = "generic" in release and numbers[:3] == MIN_UBUNTU_KERNEL[:3] and numbers >= MIN_UBUNTU_KERNEL
     if numbers[:3] >= MIN_KERNEL_VERSION or is_fixed_by_ubuntu:
         return Check("kernel", release)
     remedy = f"install Linux {'.'.join(map(str, MIN_KERNEL_VERSION))} or newer (Ubuntu: 6.17.0-19 or newer)"
-    return Check("kernel", f"{release} is too old for this GPU", False, remedy)
+    return Check("kernel", f"{release} is too old for this GPU", good=False, remedy=remedy)
 
 
 def check_variables(machine: Machine) -> Check:
@@ -107,14 +109,19 @@ def check_variables(machine: Machine) -> Check:
     if "backend:malloc" in machine.environ.get("PYTORCH_HIP_ALLOC_CONF", ""):
         harmful.append("PYTORCH_HIP_ALLOC_CONF")
     if harmful:
-        return Check("variables", f"{', '.join(harmful)} must not be set here", False, f"unset {' '.join(harmful)}")
+        return Check(
+            "variables", f"{', '.join(harmful)} must not be set here", good=False, remedy=f"unset {' '.join(harmful)}"
+        )
 
     missing_count = len(list_exports(machine))
     if not missing_count:
         return Check("variables", "all set")
     remedy = "haloforge sets them for its runs; for other programs, type the export lines below"
     return Check(
-        "variables", f"{missing_count} of {len(STRIX_HALO_VARIABLES)} that help here are not set", True, remedy
+        "variables",
+        f"{missing_count} of {len(STRIX_HALO_VARIABLES)} that help here are not set",
+        good=True,
+        remedy=remedy,
     )
 
 

@@ -49,7 +49,7 @@ def download_model(
     """
     model = find_known_model(name, version)
     if model is not None:
-        _require_use(model, anyway, machine)
+        _require_usable(model, anyway, machine)
     id_ = model.id if model else name
     if id_ is None:
         raise BadInput(f"no hub id is known for {name} {version}: add it under `ids` in .config/models.json")
@@ -57,7 +57,7 @@ def download_model(
     # The config is enough to tell whether the model is usable, so check that before downloading the weights.
     folder = hub.fetch_small_files(id_)
     if model is None:
-        _require_use(KnownModel(id_, "", id_, read_text_config(folder)), anyway, machine)
+        _require_usable(KnownModel(id_, "", id_, read_text_config(folder)), anyway, machine)
     if reason := explain_not_served(folder):
         raise BadInput(f"{id_} cannot be used: {reason}")
 
@@ -72,7 +72,7 @@ def download_model(
     return folder
 
 
-def _require_use(model: KnownModel, anyway: bool, machine: HardwareBudget | None) -> None:
+def _require_usable(model: KnownModel, anyway: bool, machine: HardwareBudget | None) -> None:
     if reason := explain_unusable(model):
         raise BadInput(f"{model.name.strip()} cannot be used: {reason}")
     machine = machine or measure_hardware()
@@ -93,7 +93,8 @@ def _list_architectures(folder: Path) -> list[str]:
 
 def explain_not_served(folder: Path) -> str | None:
     """Return why vLLM cannot serve the model in this folder, or None if it can or is not installed."""
-    if not (names := _list_architectures(folder)):
+    names = _list_architectures(folder)
+    if not names:
         return None
     with redirect_stderr(io.StringIO()):  # torch warns of a package that a CPU does not need
         from vllm import ModelRegistry
@@ -107,7 +108,8 @@ def find_wrong_checksums(folder: Path) -> list[Path]:
     """Return the corrupt files. The hub cache names each large file by its SHA-256, so the name is the checksum."""
     corrupt_files = []
     for file in sorted(folder.iterdir()):
-        if file.is_symlink() and _SHA256.fullmatch(name := file.resolve().name):
+        name = file.resolve().name
+        if file.is_symlink() and _SHA256.fullmatch(name):
             with file.open("rb") as content:
                 if hashlib.file_digest(content, "sha256").hexdigest() != name:
                     corrupt_files.append(file)
@@ -137,9 +139,9 @@ def examine_model(folder: Path) -> Iterator[Check]:
                 "checksum", f"wrong: {names}", good=False, remedy="delete these files, and fetch the model again"
             )
 
-    yield _tokenizer(folder)
+    yield _check_tokenizer(folder)
     if not faulty_files:
-        yield _layers(str(folder))
+        yield _check_layers(str(folder))
 
     if reason := explain_not_served(folder):
         yield Check("engine", reason, good=False, remedy="choose another model: haloforge models list")
@@ -149,30 +151,32 @@ def examine_model(folder: Path) -> Iterator[Check]:
         yield Check("engine", f"vLLM serves it{'' if serves_adapters else ', but no LoRA adapters on it'}")
 
 
-def _tokenizer(folder: Path) -> Check:
+def _check_tokenizer(folder: Path) -> Check:
     try:
         tokenizer = load_tokenizer(folder)
     except BadInput as e:
-        return Check("tokenizer", str(e).partition("; ")[0], False, "put the model's tokenizer files there")
+        return Check("tokenizer", str(e).partition("; ")[0], good=False, remedy="put the model's tokenizer files there")
     template = "a chat template" if tokenizer.chat_template else "no chat template: prompts get a plain form"
     return Check("tokenizer", f"{len(tokenizer)} tokens, {template}")
 
 
-def _layers(folder: str) -> Check:
+def _check_layers(folder: str) -> Check:
     try:
         layers = find_linear_layers(folder, trust_remote_code=False)
     except (BadInput, ValueError, OSError) as e:
-        return Check("lora", str(e), False, "name the layers in lora.target_modules")
+        return Check("lora", str(e), good=False, remedy="name the layers in lora.target_modules")
     excluded_note = f"; without {', '.join(layers.left_out)}" if layers.left_out else ""
     return Check("lora", f"{', '.join(layers.names)}{excluded_note}")
 
 
 def find_model_folder(name: str, version: str | None = None) -> Path:
     """Return the local folder of a model given by family and version, hub id or path. Raises BadInput if absent."""
-    if version is None and (Path(name).expanduser().exists() or ("/" in name and not hub.is_hub_id(name))):
+    looks_like_path = "/" in name and not hub.is_hub_id(name)
+    if version is None and (Path(name).expanduser().exists() or looks_like_path):
         return find_model(name)
-    id_ = _id_of(name, version)
-    if (folder := hub.find_cached_model(id_)) is None:
+
+    folder = hub.find_cached_model(_id_of(name, version))
+    if folder is None:
         label = " ".join(filter(None, (name, version)))
         raise BadInput(f"{label} is not on this machine: haloforge models download {label}")
     return folder
@@ -180,7 +184,7 @@ def find_model_folder(name: str, version: str | None = None) -> Path:
 
 def _id_of(name: str, version: str | None) -> str:
     model = find_known_model(name, version)
-    return (model.id if model else name) or name
+    return model.id if model and model.id else name
 
 
 def remove_model(name: str, version: str | None = None) -> int:
@@ -196,8 +200,11 @@ def remove_model(name: str, version: str | None = None) -> int:
     id_ = _id_of(name, version)
     with suppress(CacheNotFound):
         cache = scan_cache_dir()
-        repositories = (repo for repo in cache.repos if repo.repo_type == "model" and repo.repo_id == id_)
-        if commits := [revision.commit_hash for repo in repositories for revision in repo.revisions]:
+        commits = []
+        for repo in cache.repos:
+            if repo.repo_type == "model" and repo.repo_id == id_:
+                commits += [revision.commit_hash for revision in repo.revisions]
+        if commits:
             strategy = cache.delete_revisions(*commits)
             strategy.execute()
             return int(strategy.expected_freed_size)

@@ -144,7 +144,8 @@ class TrainingManager:
 
         overrides = {_SETTINGS.get(key, key).replace("__", "."): value for key, value in settings.items()}
         command = ["--model", str(name), "--data", str(data or find_only_sample()), "--output", str(output)]
-        command += [part for key, value in overrides.items() for part in ("--set", f"{key}={value}")]
+        for key, value in overrides.items():
+            command += ["--set", f"{key}={value}"]
 
         exit_code = subprocess.run([sys.executable, "-m", "haloforge.sft", *command]).returncode
         if exit_code:

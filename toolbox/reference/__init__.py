@@ -1,4 +1,4 @@
-"""The generated pages of docs/reference/: `make reference` writes them, and tests/docs/test_reference.py holds them."""
+"""The generated pages of docs/reference/. `make reference` writes them; tests/docs/test_reference.py checks them."""
 
 from __future__ import annotations
 

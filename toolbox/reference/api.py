@@ -100,21 +100,28 @@ def build_api_page() -> str:
         else:
             parts.append("".join(summarise(name, member) for name, member in found.items()))
         if "Verifier" in names:
-            classes = ", ".join(
-                sorted(f"`{kind.__name__}`" for kind in VERIFIERS.values() if kind.__name__ in EXPORTED)
-            )
+            class_names = [verifier.__name__ for verifier in VERIFIERS.values()]
+            classes = ", ".join(sorted(f"`{name}`" for name in class_names if name in EXPORTED))
             parts.append(textwrap.fill(f"{VERIFIERS_TAIL} {classes}.", 120) + "\n")
-    rows = [f"- `{module}`: {', '.join(f'`{name}`' for name in names)}" for module, names in OF_EXAMPLES.items()]
+
+    rows = []
+    for module, names in OF_EXAMPLES.items():
+        quoted_names = ", ".join(f"`{name}`" for name in names)
+        rows.append(f"- `{module}`: {quoted_names}")
     return "\n".join([*parts, EXAMPLES_HEAD, *rows, EXAMPLES_TAIL])
 
 
 def format_stub(found: Any) -> str:
     """Source text without the body of a function, or with only the docstring and fields of a class."""
     source, node = parse(inspect.unwrap(found))
-    lines = source.split("\n")[node.lineno - 1 : node.body[0].end_lineno]
+    source_lines = source.split("\n")
+    docstring = node.body[0]
+    lines = source_lines[node.lineno - 1 : docstring.end_lineno]
+
     for field, after in zip(node.body, [*node.body[1:], None], strict=True):
         if inspect.isclass(found) and isinstance(field, ast.AnnAssign):
-            lines += source.split("\n")[field.lineno - 1 : (after if is_docstring(after) else field).end_lineno]
+            last = after if is_docstring(after) else field
+            lines += source_lines[field.lineno - 1 : last.end_lineno]
     return "\n".join(lines)
 
 
@@ -134,6 +141,7 @@ def format_item(bullet: str, name: str, called: Any) -> str:
         if argument.name != "self"
     ]
     call = f"`{name}{signature.replace(parameters=arguments, return_annotation=signature.empty)}`"
+
     summary = (inspect.getdoc(called) or "").partition("\n\n")[0]
     text = f"{call}: {summary}" if summary else call
     text = text.replace("=Ellipsis", "=…")

@@ -117,7 +117,8 @@ def find_common_options(options: dict[str, list[Option]]) -> list[Option]:
 def find_lender(options: list[Option], described: dict[str, list[Option]]) -> str | None:
     """The earlier command that describes most of these options, if they are enough to refer to it."""
     shared = {name: len({*options} & {*others}) for name, others in described.items()}
-    return max((name for name in shared if shared[name] >= MIN_BORROWED_OPTIONS), key=shared.__getitem__, default=None)
+    lenders = [name for name, count in shared.items() if count >= MIN_BORROWED_OPTIONS]
+    return max(lenders, key=shared.__getitem__, default=None)
 
 
 def format_options(options: list[Option]) -> str:

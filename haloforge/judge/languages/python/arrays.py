@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-MOST_TEXT_BYTES = 64 << 20
+MAX_TEXT_BYTES = 64 << 20
 """The size limit of a string array, in which every element takes as much room as the longest."""
 _NUMERIC_DTYPES = ("b1", "i1", "i2", "i4", "i8", "u1", "u2", "u4", "u8", "f2", "f4", "f8", "c8", "c16")
 _STRING_DTYPE = re.compile(r"U\d{1,7}")
@@ -37,7 +37,7 @@ def decode_array(value: Any) -> Any:
         or not (kind in _NUMERIC_DTYPES or _STRING_DTYPE.fullmatch(kind))
     ):
         raise ValueError("an invalid array")
-    if kind[0] == "U" and len(flat) * np.dtype(kind).itemsize > MOST_TEXT_BYTES:
+    if kind[0] == "U" and len(flat) * np.dtype(kind).itemsize > MAX_TEXT_BYTES:
         raise ValueError("an array with texts that are too long")
     array = np.array(flat, _part(kind)).view(kind) if kind[0] == "c" else np.array(flat, kind)
     return array.reshape(())[()] if shape is None else array.reshape(shape)

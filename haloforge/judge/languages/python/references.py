@@ -55,8 +55,10 @@ def unwrap_reference(reference: Any) -> tuple[RemoteSolution, int, str]:
         held = type.__getattribute__(reference, _CLASS_SLOT)
     else:
         held = object.__getattribute__(reference, _SLOT)
-    if held[2] in held[0].unwanted:
-        held[0].fail(f"{held[2]} gave an object, where the reference solution gives none")
+
+    solution, _, label = held
+    if label in solution.unwanted:
+        solution.fail(f"{label} gave an object, where the reference solution gives none")
     return held
 
 
@@ -108,7 +110,7 @@ class Reference(metaclass=ReferenceType):
         solution, number, label = unwrap_reference(self)
         if (name.startswith("__") and name not in _FORWARDED_DUNDERS) or name.startswith("_pytest"):
             raise AttributeError(name)
-        return solution.asked_of(number, name, label)
+        return solution.get_attribute(number, name, label)
 
     def __setattr__(self, name: str, value: Any) -> None:
         solution, number, _ = unwrap_reference(self)
@@ -119,13 +121,16 @@ class Reference(metaclass=ReferenceType):
         solution.delete(number, name)
 
     def __str__(self) -> str:
-        return unwrap_reference(self)[0].text(*unwrap_reference(self)[1:], "str")
+        solution, number, label = unwrap_reference(self)
+        return solution.text(number, label, "str")
 
     def __repr__(self) -> str:
-        return unwrap_reference(self)[0].text(*unwrap_reference(self)[1:], "repr")
+        solution, number, label = unwrap_reference(self)
+        return solution.text(number, label, "repr")
 
     def __format__(self, how: str) -> str:
-        return unwrap_reference(self)[0].text(*unwrap_reference(self)[1:], how or "str")
+        solution, number, label = unwrap_reference(self)
+        return solution.text(number, label, how or "str")
 
     def __enter__(self) -> Any:
         solution, number, label = unwrap_reference(self)
@@ -181,7 +186,7 @@ class Class(ReferenceType):
         return super().__new__(cls, name, bases, members)
 
     @staticmethod
-    def made(kind: type, solution: RemoteSolution, number: int, label: str) -> Any:
+    def instantiate(kind: type, solution: RemoteSolution, number: int, label: str) -> Any:
         reference: Any = object.__new__(kind)
         object.__setattr__(reference, _SLOT, (solution, number, label))
         return reference
@@ -193,7 +198,7 @@ class Class(ReferenceType):
         own_name = label.rpartition(".")[2]
         if own_name[:1].isupper() and not own_name.isupper() and "(" not in label:  # CamelCase, not a constant
             return solution.get(number, name, f"{label}.{name}")
-        return solution.asked_of(number, name, label)
+        return solution.get_attribute(number, name, label)
 
     def __getattribute__(cls, name: str) -> Any:
         if name.startswith("__") or name == "mro":

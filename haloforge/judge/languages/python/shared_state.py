@@ -49,9 +49,13 @@ _MENTIONS_FILE = re.compile(r"file|path|folder|director|database|\bdisk\b|\w\.[a
 
 def explain_shared_state(task: Task, suite: Suite, reference: str | None) -> str:
     """Return why the tests must run in the answer's process, or "" if two sandboxes will work."""
-    test_files = [text for name, text in task.files.items() if name in suite.files.keys() - suite.beside.keys()]
-    trees = [parse_python(text) for text in (task.tests, *test_files) if _SHARED_STATE_HINTS.search(text)]
-    channels = [channel for tree in trees if tree for channel in _list_channels(tree, has_files=bool(task.files))]
+    test_paths = suite.files.keys() - suite.beside.keys()
+    test_files = [text for name, text in task.files.items() if name in test_paths]
+    channels: list[_Channel] = []
+    for text in (task.tests, *test_files):
+        tree = parse_python(text) if _SHARED_STATE_HINTS.search(text) else None
+        if tree:
+            channels += _list_channels(tree, has_files=bool(task.files))
 
     # A reference may reach a file through the project's other modules.
     reference_code = "\n".join([reference or "", *suite.beside.values()])
@@ -94,11 +98,11 @@ def _list_channels(tree: ast.Module, has_files: bool) -> Iterator[_Channel]:
     if draws == {"random.seed"}:
         yield _Channel("seed the module random", "random")
 
-    replaced = [target for name, call in calls if (target := _find_replaced(name, call, imported))]
+    replaced = [_find_replaced(name, call, imported) for name, call in calls]
     stores = [node for node in nodes if isinstance(getattr(node, "ctx", None), ast.Store | ast.Del)]
     replaced += [_name(node, imported) for node in stores if isinstance(node, ast.Attribute)]
     replaced += [_name(node.value, imported) for node in stores if isinstance(node, ast.Subscript)]
-    for target in replaced:
+    for target in filter(None, replaced):
         module = target.partition(".")[0]
         is_module = "." in target and module in sys.stdlib_module_names
         if target.startswith("os.environ"):
@@ -135,16 +139,24 @@ def _find_replaced(name: str, call: ast.Call, imported: dict[str, str]) -> str:
     if isinstance(first, ast.Constant):
         target = str(first.value)
         # `solution.time.sleep` is a function of the module `time`, which the answer has imported.
-        return target.partition(".")[2] if target.count(".") > 1 and target.startswith("solution.") else target
-    attribute = next((str(node.value) for node in others[:1] if isinstance(node, ast.Constant)), "")
+        return target.removeprefix("solution.") if target.count(".") > 1 else target
+
+    attribute = ""
+    if others and isinstance(others[0], ast.Constant):
+        attribute = str(others[0].value)
     return f"{_name(first, imported)}.{attribute}".rstrip(".")
 
 
 def _map_imports(nodes: list[ast.AST]) -> dict[str, str]:
     """Map the names that the tests bind to full names. A variable becomes `<name>`, which matches no module."""
-    variables = (node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store))
-    names = {name: f"<{name}>" for name in variables}
-    names |= {node.arg: f"<{node.arg}>" for node in nodes if isinstance(node, ast.arg) and node.arg != "monkeypatch"}
+    names = {}
+    for node in nodes:
+        if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
+            names[node.id] = f"<{node.id}>"
+        elif isinstance(node, ast.arg) and node.arg != "monkeypatch":
+            names[node.arg] = f"<{node.arg}>"
+
+    # An import takes precedence over a variable of the same name.
     for node in nodes:
         if isinstance(node, ast.Import):
             names |= {alias.asname: alias.name for alias in node.names if alias.asname}
@@ -157,6 +169,7 @@ def _name(node: ast.expr, imported: dict[str, str]) -> str:
     """Return the full name of an expression such as `path.exists`, or "" if it is not a dotted name."""
     if isinstance(node, ast.Name):
         return imported.get(node.id, node.id)
-    if isinstance(node, ast.Attribute) and (owner := _name(node.value, imported)):
-        return f"{owner}.{node.attr}"
-    return ""
+    if not isinstance(node, ast.Attribute):
+        return ""
+    owner = _name(node.value, imported)
+    return f"{owner}.{node.attr}" if owner else ""

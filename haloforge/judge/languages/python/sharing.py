@@ -58,7 +58,7 @@ class SharedContainers:
         """Whether a container that both sides held is no longer kept equal, because that took too long."""
         self._is_tests_side = is_tests_side
         self._copied = copied
-        self._most_new = sys.maxsize if is_tests_side else MAX_NEW_CONTAINERS
+        self._max_new = sys.maxsize if is_tests_side else MAX_NEW_CONTAINERS
         self._numbers = count(-1, -1) if is_tests_side else count(1)
         self._shared: dict[int, _Shared] = {}
         self._numbers_by_id: dict[int, int] = {}
@@ -81,7 +81,7 @@ class SharedContainers:
         if number is not None:
             self._resent.add(number)
             return number
-        if len(self._new) >= self._most_new:
+        if len(self._new) >= self._max_new:
             return None
 
         number = next(self._numbers)
@@ -122,7 +122,7 @@ class SharedContainers:
 
         written = self._new | self._resent
         forgotten = self._forget_unused(self._arrived | written if is_brief else self._shared)
-        if len(self._new) >= self._most_new:  # some of their members have no number, and would go stale
+        if len(self._new) >= self._max_new:  # some of their members have no number, and would go stale
             forgotten += self.forget(written)
         elif is_costly and self._is_tests_side and not is_callback:
             given_up = self.forget(self._shared.keys() - written)

@@ -32,15 +32,15 @@ from haloforge.judge.languages.python.wire import (
     to_plain_base,
 )
 
-MOST_PRINTED = 1 << 20
+MAX_PRINTED = 1 << 20
 """Characters of stdout, and of stderr, that one request brings back."""
-_MOST_TEXT = 2000
+_MAX_TEXT = 2000
 _FUNCTIONS = (
     types.FunctionType, types.BuiltinFunctionType, types.MethodType, types.MethodDescriptorType,
     types.MethodWrapperType, types.WrapperDescriptorType, types.ClassMethodDescriptorType,
 )  # fmt: skip
 
-_STEPPED = (types.GeneratorType, map, filter, zip, enumerate)
+_LAZY_ITERATORS = (types.GeneratorType, map, filter, zip, enumerate)
 """Iterators that run the answer's code for each item: that happens when the tests ask for it, as in one process."""
 
 
@@ -107,7 +107,7 @@ class Serving:
     def _send(self, answer: dict[str, Any]) -> None:
         for name, printed in self.printed.items():
             if written := printed.getvalue():
-                answer[name] = written.decode("utf-8", "replace")[:MOST_PRINTED]
+                answer[name] = written.decode("utf-8", "replace")[:MAX_PRINTED]
                 printed.seek(0)
                 printed.truncate()
         try:
@@ -122,7 +122,7 @@ class Serving:
         try:
             code = compile(self.code, self.path, "exec", dont_inherit=True)
         except (SyntaxError, ValueError, RecursionError, MemoryError) as e:
-            answer["syntax"] = f"{type(e).__name__}: {e}"[:_MOST_TEXT]
+            answer["syntax"] = f"{type(e).__name__}: {e}"[:_MAX_TEXT]
             raise
         load_module(self.module, code, self.code, self.path, self.modules)
 
@@ -190,7 +190,7 @@ class Serving:
     # -- values --
 
     def _written(self, value: Any) -> Any:
-        if isinstance(value, _STEPPED) or type(value).__module__ == "itertools":
+        if isinstance(value, _LAZY_ITERATORS) or type(value).__module__ == "itertools":
             return {"r": [self._id(value), "iterator", [], False, []]}
         return self.writer.write(value)
 
@@ -264,17 +264,18 @@ class Serving:
         return of_the_tests
 
     def _exception(self, error: BaseException) -> dict[str, Any]:
-        told: dict[str, Any] = {"f": describe_family(type(error))}
-        for name, value in (("a", error.args), ("d", {k: v for k, v in vars(error).items() if k[:1] != "_"})):
+        encoded: dict[str, Any] = {"f": describe_family(type(error))}
+        attributes = {name: value for name, value in vars(error).items() if name[:1] != "_"}
+        for name, value in (("a", error.args), ("d", attributes)):
             try:
-                told[name] = self.exception_writer.write(value)
+                encoded[name] = self.exception_writer.write(value)
             except Exception:
-                told[name] = None
+                encoded[name] = None
         try:
-            told["s"] = str.__str__(str(error))[:_MOST_TEXT]
+            encoded["s"] = str.__str__(str(error))[:_MAX_TEXT]
         except Exception:
-            told["s"] = ""
-        return told
+            encoded["s"] = ""
+        return encoded
 
     def _not_in_an_exception(self, value: Any, depth: int) -> Any:
         base = to_plain_base(value)
@@ -282,10 +283,10 @@ class Serving:
             raise NotPlainData(type(value).__name__)
         return self.exception_writer.write(base, depth)
 
-    def _raised(self, told: dict[str, Any]) -> BaseException:
+    def _raised(self, encoded: dict[str, Any]) -> BaseException:
         """Rebuild an exception sent by the tests' side."""
-        kind = self._exception_kind(told["f"])
-        arguments = self.reader.read(told["a"]) if told["a"] else ()
+        kind = self._exception_kind(encoded["f"])
+        arguments = self.reader.read(encoded["a"]) if encoded["a"] else ()
         return kind(*arguments)
 
     def _exception_kind(self, family: list[Any]) -> Any:

@@ -25,6 +25,7 @@ from typing import Any
 
 from haloforge.judge.languages.python import tests_side
 from haloforge.judge.languages.python.loading import load_module, show_sources
+from haloforge.judge.languages.python.solution_module import SolutionFinder
 from haloforge.judge.languages.python.wire import Wire
 from haloforge.judge.sandbox.protocol import send_message
 
@@ -58,7 +59,7 @@ def split(argument: bytes) -> None:
     except tests_side.Refused as e:
         result["load_error"] = str(e)
     else:
-        sys.meta_path.insert(0, tests_side.SolutionFinder(solution, suite["modules"], suite["asked"]))
+        sys.meta_path.insert(0, SolutionFinder(solution, suite["modules"], suite["asked"]))
         result = run(suite, lambda name: solution.get(0, name, name))
 
     result |= {

@@ -10,8 +10,6 @@ import builtins
 import collections
 import contextlib
 import functools
-import importlib.abc
-import importlib.machinery
 import os
 import re
 import sys
@@ -38,43 +36,43 @@ from haloforge.judge.languages.python.wire import (
 GONE = "gone"
 REFUSED = "refused"
 BROKEN = "broken"
-_MOST_NESTED = 60
+_MAX_CALLBACK_DEPTH = 60
 """The maximum depth of nested callbacks; each takes a few frames of the interpreter's stack."""
-_MOST_CLASSES = 1000
-_LONGEST_NAME = 200
-_LONGEST_LABEL = 200
-_LONGEST_DOC = 2000
+_MAX_CLASSES = 1000
+_MAX_INHERITANCE_DEPTH = 30
+_MAX_NAME_LENGTH = 200
+_MAX_LABEL_LENGTH = 200
+_MAX_DOC_LENGTH = 2000
 _ONE_BY_ONE = 50
 """Items of an iterator that are asked for singly; then ever more at once."""
-_MOST_ITEMS = 1_000_000
-_OURS_ALONE = (KeyboardInterrupt, GeneratorExit, StopIteration, StopAsyncIteration)
+_MAX_ITEMS = 1_000_000
+_CONTROL_FLOW_EXCEPTIONS = (KeyboardInterrupt, GeneratorExit, StopIteration, StopAsyncIteration)
 """If an answer could raise these in the tests' process, they would end a loop or the whole run and fail no test."""
 _MALFORMED = (InvalidMessage, KeyError, TypeError, ValueError, IndexError, AttributeError, RecursionError, MemoryError)
 """What reading a reply of the wrong shape raises."""
-_WITH_EXCEPTIONS = frozenset((
+_EXCEPTION_MODULES = frozenset((
     "json.decoder", "decimal", "zlib", "struct", "binascii", "_csv", "re", "sre_constants", "statistics",
     "dataclasses", "configparser", "queue", "_queue", "ipaddress", "zoneinfo", "copy", "shutil", "subprocess",
     "graphlib", "tomllib", "asyncio.exceptions", "sqlite3", "urllib.error", "xml.etree.ElementTree",
     "numpy.linalg", "numpy.exceptions",
 ))  # fmt: skip
 """Modules whose exceptions keep their class; those of test frameworks never do: one of them skips a test."""
-_JUDGING = frozenset((
+_CHECKING_METHODS = frozenset((
     "startswith", "endswith", "issubset", "issuperset", "isdisjoint", "isdigit", "isalpha", "isupper", "islower",
     "isnumeric", "isspace", "isalnum", "isidentifier", "is_integer", "casefold", "symmetric_difference", "isdecimal",
     "isprintable", "isascii", "istitle", "difference",
 ))  # fmt: skip
 """Methods that tests call to check plain data. An object of the answer in its place could say yes to all of them."""
-_CHANGING = """
+_MUTATING_METHODS = """
 add append appendleft clear difference_update discard extend extendleft insert intersection_update pop popitem popleft
 remove reverse rotate setdefault sort subtract symmetric_difference_update update
 """
 _PLAIN = (str, bytes, int, float, list, tuple, dict, set, collections.deque, collections.Counter)
-_READING = frozenset(
-    name for kind in _PLAIN for name in dir(kind) if name[0] != "_" and name not in _CHANGING.split()
-) | {"equals", "all", "any"}
-"""What is asked of plain data and of many classes too: `order.index(a) < order.index(b)`. An object that tests made
-themselves (`LRUCache(2).get(1)`) may be asked it; one that a function gave stands in the place of plain data."""
-_MADE = re.compile(r"(^|\.)[A-Z]\w*\(\)$")
+_PLAIN_METHODS = frozenset(name for kind in _PLAIN for name in dir(kind) if name[0] != "_")
+_READING_METHODS = _PLAIN_METHODS.difference(_MUTATING_METHODS.split()) | {"equals", "all", "any"}
+"""Read-only methods of plain data, which many classes have too. Tests may call them on an object that they constructed
+(`LRUCache(2).get(1)`), but not on one that a function returned, which could be posing as plain data."""
+_CONSTRUCTOR_CALL = re.compile(r"(^|\.)[A-Z]\w*\(\)$")
 """The label of what `SomeClass()` gives."""
 
 
@@ -115,7 +113,7 @@ class RemoteSolution:
         """Whether a MemoryError came."""
         self.containers = SharedContainers(is_tests_side=True, copied=copied)
         self.writer = Writer(self._write_special, self.containers.number)
-        self.reader = Reader(self._read_special, _JUDGING | _READING, self.containers.adopt)
+        self.reader = Reader(self._read_special, _CHECKING_METHODS | _READING_METHODS, self.containers.adopt)
         self.reader.too_long = self._too_long  # type: ignore[method-assign]
         self.label = ""
         """The label of the value that is being read."""
@@ -142,77 +140,78 @@ class RemoteSolution:
 
     def load(self) -> None:
         """Run the answer's module. Raises what it raises."""
-        self._asked({"op": "load"}, "import")
+        self._request({"op": "load"}, "import")
 
     def get(self, number: int, name: str, label: str) -> Any:
-        return self._asked({"op": "get", "r": number, "n": name}, label, name)
+        return self._request({"op": "get", "r": number, "n": name}, label, name)
 
-    def asked_of(self, number: int, name: str, label: str) -> Any:
+    def get_attribute(self, number: int, name: str, label: str) -> Any:
         """Read an attribute of the object with this label."""
-        as_with_reference = self.expected.get(label, frozenset()) & {"object", "class"}
-        if name not in _JUDGING or as_with_reference:
-            value = self.get(number, name, _longer(label, f".{name}"))
-            if as_with_reference or name not in _READING or _MADE.search(label) or not callable(value):
+        expects_object = self.expected.get(label, frozenset()) & {"object", "class"}
+        if expects_object or name not in _CHECKING_METHODS:
+            value = self.get(number, name, _extend_label(label, f".{name}"))
+            poses_as_plain_data = name in _READING_METHODS and callable(value) and not _CONSTRUCTOR_CALL.search(label)
+            if expects_object or not poses_as_plain_data:
                 return value
         self.fail(f"the tests call {name} of an object of the answer ({label}); they may only do so with plain data")
 
     def assign(self, number: int, name: str, value: Any) -> None:
         label = f"set {name}"
         with self.lock:
-            self._asked({"op": "set", "r": number, "n": name, "v": self._sent(value, label)}, label)
+            self._request({"op": "set", "r": number, "n": name, "v": self._encode(value, label)}, label)
 
     def delete(self, number: int, name: str) -> None:
-        self._asked({"op": "delete", "r": number, "n": name}, f"del {name}")
+        self._request({"op": "delete", "r": number, "n": name}, f"del {name}")
 
     def call(self, number: int, label: str, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> Any:
-        label = _longer(label, "()")
+        label = _extend_label(label, "()")
         with self.lock:
             request = {
                 "op": "call",
                 "r": number,
-                "a": [self._sent(x, label) for x in arguments],
-                "k": {name: self._sent(x, label) for name, x in keywords.items()},
+                "a": [self._encode(x, label) for x in arguments],
+                "k": {name: self._encode(x, label) for name, x in keywords.items()},
             }
-            return self._asked(request, label)
+            return self._request(request, label)
 
     def text(self, number: int, label: str, how: str) -> str:
-        value = self._asked({"op": "text", "r": number, "how": how}, f"{how}({label})")
+        value = self._request({"op": "text", "r": number, "how": how}, f"{how}({label})")
         if type(value) is not str:
             self.fail("no text where a text belongs", BROKEN)
         return value
 
     def enter(self, number: int, label: str) -> Any:
-        return self._asked({"op": "enter", "r": number}, f"with {label}")
+        return self._request({"op": "enter", "r": number}, f"with {label}")
 
     def leave(self, number: int, label: str, error: BaseException | None) -> None:
-        request = {"op": "leave", "r": number, "x": self._told(error) if error else None}
+        request = {"op": "leave", "r": number, "x": self._encode_exception(error) if error else None}
         # Whatever the answer makes of an error of the test, that error goes on.
         with contextlib.nullcontext() if error is None else contextlib.suppress(Exception):
-            self._asked(request, f"end of with {label}")
+            self._request(request, f"end of with {label}")
 
-    def _asked(self, request: dict[str, Any], label: str, name: str = "") -> Any:
+    def _request(self, request: dict[str, Any], label: str, name: str = "") -> Any:
         with self.lock:
-            return self._answer(request, label, name)
+            return self._exchange(request, label, name)
 
-    def _answer(self, request: dict[str, Any], label: str, name: str) -> Any:
+    def _exchange(self, request: dict[str, Any], label: str, name: str) -> Any:
         if self.failure is not None:
             raise Refused(self.failure)
         try:
             if not self.wire.quiet():
                 raise InvalidMessage("it sent a message without being asked")
             self._send(request, is_callback=self.nested > 0)
-            answer = self._received()
+            answer = self._receive()
             while "cb" in answer:
-                self._send(self._called_back(answer, label), is_callback=True)
-                answer = self._received()
+                self._send(self._run_callback(answer, label), is_callback=True)
+                answer = self._receive()
 
             if "x" not in answer:
-                value = self._value(answer["v"], label, name)
+                value = self._decode(answer["v"], label, name)
                 self.containers.forget(answer.get("forget", ()))
                 return value
             if type(answer.get("syntax")) is str:
                 self.syntax_error = answer["syntax"]
-            error = self._value({"X": answer["x"]}, f"error of {label}")
+            error = self._decode({"X": answer["x"]}, f"error of {label}")
             self.containers.forget(answer.get("forget", ()))
         except PeerGone:
             self.fail("the answer's process ended before all tests had run", GONE)
@@ -227,19 +226,20 @@ class RemoteSolution:
             self.fail(f"the tests put {e} into a container of the answer; it can only get plain data and functions")
         self.wire.send(message | changes)
 
-    def _received(self) -> dict[str, Any]:
+    def _receive(self) -> dict[str, Any]:
         answer = self.wire.receive()
         for name, stream in (("o", sys.stdout), ("e", sys.stderr)):
-            if type(text := answer.get(name)) is str:
+            text = answer.get(name)
+            if type(text) is str:
                 stream.write(text)
 
         for change, label, is_argument in self.containers.list_changes(answer):
             if is_argument:
                 self.changed.add(label)
-            self.containers.apply(change, self._value(change[1], f"argument of {label}" if is_argument else label))
+            self.containers.apply(change, self._decode(change[1], f"argument of {label}" if is_argument else label))
         return answer
 
-    def _value(self, json_value: Any, label: str, name: str = "") -> Any:
+    def _decode(self, json_value: Any, label: str, name: str = "") -> Any:
         """Decode a value and record its kinds under `label`. `name` is the attribute being looked up, if any."""
         self.label = label
         self.found = set()
@@ -270,25 +270,28 @@ class RemoteSolution:
     def _compare(self, label: str, found: set[str]) -> None:
         self.kinds.setdefault(label, set()).update(found or {"plain"})
         allowed = self.expected.get(label)
-        if allowed is not None and (more := found - allowed):
-            if more <= {"object", "function"}:  # `stack.push(1)` may give the stack where nobody looks
-                self.unwanted.add(label)
-                return
-            what = sorted(more)[0]
-            self.fail(
-                f"{label} gave {what if what == 'NaN' else f'an {what}'}, where the reference solution gives none"
-            )
+        if allowed is None or found <= allowed:
+            return
 
-    def _called_back(self, answer: dict[str, Any], label: str) -> dict[str, Any]:
+        unexpected = found - allowed
+        if unexpected <= {"object", "function"}:  # `stack.push(1)` may return the stack, which the tests ignore
+            self.unwanted.add(label)
+            return
+        kind = min(unexpected)
+        what = kind if kind == "NaN" else f"an {kind}"
+        self.fail(f"{label} gave {what}, where the reference solution gives none")
+
+    def _run_callback(self, answer: dict[str, Any], label: str) -> dict[str, Any]:
         number = answer["cb"]
         arguments = answer["a"]
         keywords = answer["k"]
-        if type(number) is not int or not 0 <= number < len(self.callables) or type(arguments) is not list:
+        is_known = type(number) is int and 0 <= number < len(self.callables)
+        if not is_known or type(arguments) is not list:
             raise InvalidMessage("a call of a function that it never got")
-        if self.nested >= _MOST_NESTED:
-            raise InvalidMessage(f"more than {_MOST_NESTED} nested calls")
-        given = [self._value(x, f"{label} calling back") for x in arguments]
-        named = {str(name): self._value(x, f"{label} calling back") for name, x in keywords.items()}
+        if self.nested >= _MAX_CALLBACK_DEPTH:
+            raise InvalidMessage(f"more than {_MAX_CALLBACK_DEPTH} nested calls")
+        given = [self._decode(x, f"{label} calling back") for x in arguments]
+        named = {str(name): self._decode(x, f"{label} calling back") for name, x in keywords.items()}
         self.containers.forget(answer.get("forget", ()))
 
         self.nested += 1
@@ -297,10 +300,10 @@ class RemoteSolution:
         except AssertionError as e:  # the answer must not swallow it
             self.fail(f"a check failed in a function that the tests gave to the answer: {e}", "check")
         except Exception as e:
-            return {"x": self._told(e)}
+            return {"x": self._encode_exception(e)}
         finally:
             self.nested -= 1
-        return {"v": self._sent(value, label)}
+        return {"v": self._encode(value, label)}
 
     # -- values from the answer --
 
@@ -311,7 +314,7 @@ class RemoteSolution:
             return self._exception(inner)
         if tag == "factory":  # of a defaultdict: what it makes is checked as a part of that value
             request = {"op": "call", "r": int(inner["r"][0]), "a": [], "k": {}}
-            return functools.partial(self._asked, request, self.label)
+            return functools.partial(self._request, request, self.label)
         if tag != "r":
             raise InvalidMessage(f"a value with the unknown tag {tag!r}")
         number, what, family, _, conversions = inner
@@ -321,11 +324,13 @@ class RemoteSolution:
         if what == "module":
             self.fail(f"the tests use the module {label} through the answer; the tests must import it themselves")
         if what == "iterator":
-            return self._stepped(number, label)
+            return self._iterate(number, label)
         self.found.add(what if what in ("function", "class") else "object")
         if what == "class" and (family[1], family[0]) in PLAIN_TYPES:
             return PLAIN_TYPES[family[1], family[0]]
-        if what == "class" or self.references is None or not self.found <= self.expected.get(label, self.found):
+
+        is_expected = self.found <= self.expected.get(label, self.found)
+        if what == "class" or self.references is None or not is_expected:
             return self._make_reference(inner, depth)
         if number not in self.references:
             self.references[number] = self._make_reference(inner, depth)
@@ -333,36 +338,37 @@ class RemoteSolution:
 
     def _make_reference(self, described: list[Any], depth: int) -> Any:
         """Return a stand-in for a function, a class or an object of the answer."""
-        number, what, family, callable_too, conversions = described
+        number, what, family, is_callable, conversions = described
         label = self.label
         if what == "function":
             return Function(self, number, label)
 
-        name = self.looked_up if what == "class" and self.looked_up and not depth else _name(family[0])
+        is_class_attribute = what == "class" and self.looked_up and not depth
+        name = self.looked_up if is_class_attribute else _name(family[0])
         if what == "class" and self._builtin_base(family):
             error_class = self._exception_class(family, name)
             if issubclass(AssertionError, error_class):  # `except solution.MyError` must not catch what a check raises
                 return type(name, (RuntimeError,), {"__module__": "solution"})
             return error_class
-        kind = self._class(name, _names(family), bool(callable_too), frozenset(conversions))
+        kind = self._class(name, _names(family), bool(is_callable), frozenset(conversions))
         if what == "class":
             Class.point(kind, self, number, label)
             return kind
-        return Class.made(kind, self, number, label)
+        return Class.instantiate(kind, self, number, label)
 
-    def _class(self, name: str, names: frozenset[str], callable_too: bool, conversions: frozenset[str]) -> type:
+    def _class(self, name: str, names: frozenset[str], is_callable: bool, conversions: frozenset[str]) -> type:
         """Return the cached proxy class for the answer's class of that name."""
-        key = (name, callable_too, conversions)
+        key = (name, is_callable, conversions)
         if key not in self.classes:
-            if len(self.classes) >= _MOST_CLASSES:
-                raise InvalidMessage(f"more than {_MOST_CLASSES} classes")
-            base = Function if callable_too else Reference
+            if len(self.classes) >= _MAX_CLASSES:
+                raise InvalidMessage(f"more than {_MAX_CLASSES} classes")
+            base = Function if is_callable else Reference
             self.classes[key] = Class.make(name, base, self, names | {name}, conversions)
         return self.classes[key]
 
     def _builtin_base(self, family: list[Any], depth: int = 0) -> type | None:
         """Return the first builtin exception that a family has."""
-        if depth > 30:
+        if depth > _MAX_INHERITANCE_DEPTH:
             raise InvalidMessage("a class with too many base classes")
         found = getattr(builtins, _name(family[0]), None)
         if isinstance(found, type) and issubclass(found, BaseException):
@@ -375,52 +381,52 @@ class RemoteSolution:
         if own != name and isinstance(getattr(builtins, _name(own), None), type):
             name = own  # another name for a builtin one
         name = name or own
-        if depth > 30 or len(self.exceptions) > _MOST_CLASSES:
+        if depth > _MAX_INHERITANCE_DEPTH or len(self.exceptions) > _MAX_CLASSES:
             raise InvalidMessage("a class with too many base classes")
         found = getattr(builtins, name, None)
         if isinstance(found, type) and issubclass(found, BaseException):
-            if found is SystemExit or (issubclass(found, Exception) and found not in _OURS_ALONE):
+            if found is SystemExit or (issubclass(found, Exception) and found not in _CONTROL_FLOW_EXCEPTIONS):
                 return found
         elif name in self.exceptions:
             return self.exceptions[name]
-        elif type(module) is str and module in _WITH_EXCEPTIONS:
+        elif type(module) is str and module in _EXCEPTION_MODULES:
             found = getattr(sys.modules.get(module), name, None)
             if isinstance(found, type) and issubclass(found, Exception):
                 return found
-        above: list[type[BaseException]] = []
+        parents: list[type[BaseException]] = []
         for base in bases:
             if self._builtin_base(base):
                 made = self._exception_class(base, depth=depth + 1)
-                if above and not _related(above[0], made):
+                if parents and not _are_related(parents[0], made):
                     continue  # one that is a ValueError and a TypeError and a KeyError would be what any test expects
-                if not any(issubclass(other, made) for other in above):
-                    above = [other for other in above if not issubclass(made, other)] + [made]
-        if isinstance(found, type) or not above:
-            above = [RuntimeError]
+                if not any(issubclass(other, made) for other in parents):
+                    parents = [other for other in parents if not issubclass(made, other)] + [made]
+        if isinstance(found, type) or not parents:
+            parents = [RuntimeError]
         if name not in self.exceptions:
             try:
-                self.exceptions[name] = type(name, tuple(above), {"__str__": _get_message, "__module__": "solution"})
+                self.exceptions[name] = type(name, tuple(parents), {"__str__": _get_message, "__module__": "solution"})
             except TypeError:  # bases that do not go together
-                self.exceptions[name] = type(name, (above[0],), {"__str__": _get_message, "__module__": "solution"})
-            self.exceptions[name].__init__ = _initialised  # type: ignore[method-assign]
+                self.exceptions[name] = type(name, (parents[0],), {"__str__": _get_message, "__module__": "solution"})
+            self.exceptions[name].__init__ = _init_exception  # type: ignore[method-assign]
         return self.exceptions[name]
 
-    def _exception(self, told: dict[str, Any]) -> BaseException:
+    def _exception(self, encoded: dict[str, Any]) -> BaseException:
         """Rebuild an exception sent by the answer's side."""
-        kind = self._exception_class(told["f"])
+        kind = self._exception_class(encoded["f"])
         self.out_of_memory = self.out_of_memory or kind is MemoryError
-        message = told.get("s")
+        message = encoded.get("s")
         if type(message) is not str:
             raise InvalidMessage("an exception without a text")
-        arguments = self.reader.read(told["a"]) if told.get("a") is not None else (message,)
+        arguments = self.reader.read(encoded["a"]) if encoded.get("a") is not None else (message,)
         if type(arguments) is not tuple:
             raise InvalidMessage("an exception with invalid arguments")
         try:
             error = kind(*arguments)
         except Exception:  # a builtin that wants others
             error = type(kind.__name__, (Exception,), {"__str__": _get_message})(*arguments)
-        if told.get("d"):
-            attributes = self.reader.read(told["d"])
+        if encoded.get("d"):
+            attributes = self.reader.read(encoded["d"])
             if type(attributes) is not dict:
                 attributes = {}
             for name, value in attributes.items():
@@ -432,14 +438,14 @@ class RemoteSolution:
             error._said = message  # type: ignore[attr-defined]
         return error
 
-    def _stepped(self, number: int, label: str) -> Iterator[Any]:
+    def _iterate(self, number: int, label: str) -> Iterator[Any]:
         """Yield the items of an answer's iterator, advancing it remotely on demand."""
         taken = 0
         sent = None
-        while taken < _MOST_ITEMS:
+        while taken < _MAX_ITEMS:
             count = 1 if taken < _ONE_BY_ONE else taken
-            request = {"op": "next", "r": number, "n": count, "v": self._sent(sent, label)}
-            items = self._asked(request, _longer(label, " items"))
+            request = {"op": "next", "r": number, "n": count, "v": self._encode(sent, label)}
+            items = self._request(request, _extend_label(label, " items"))
             if type(items) is not list or len(items) > count:
                 self.fail("invalid items of an iterator", BROKEN)
             if not items:
@@ -454,7 +460,7 @@ class RemoteSolution:
 
     # -- values to the answer --
 
-    def _sent(self, value: Any, label: str) -> Any:
+    def _encode(self, value: Any, label: str) -> Any:
         """Encode a value for the request with this label."""
         self.containers.label = label
         try:
@@ -465,15 +471,16 @@ class RemoteSolution:
     def _write_special(self, value: Any, depth: int) -> Any:
         if isinstance(value, (Reference, Class)):
             return {"R": unwrap_reference(value)[1]}
-        if isinstance(value, _NAMED) and (path := _path(value)):
+        path = _find_import_path(value) if isinstance(value, _NAMED) else None
+        if path:
             return {"G": path}  # a function of the tests' process would run there with whatever the answer gives it
         if isinstance(value, type) and issubclass(value, BaseException):
             if value.__module__ == "solution" and value.__name__ in self.exceptions:
                 return {"G": ["solution", value.__name__]}
-            self._may_come_back(value)
+            self._register_exception(value)
             return {"E": describe_family(value)}
         if isinstance(value, BaseException):
-            return {"X": self._told(value)}
+            return {"X": self._encode_exception(value)}
         if type(value) is object:
             return {"ob": 0}
         base = to_plain_base(value)
@@ -485,44 +492,49 @@ class RemoteSolution:
             if key not in self.numbers:
                 self.numbers[key] = len(self.callables)
                 self.callables.append(value)  # kept, so that no other gets its id
-            return {"cb": [self.numbers[key], name, str(value.__doc__ or "")[:_LONGEST_DOC]]}
+            return {"cb": [self.numbers[key], name, str(value.__doc__ or "")[:_MAX_DOC_LENGTH]]}
         raise NotPlainData(f"an object of the class {type(value).__name__}")
 
-    def _told(self, error: BaseException) -> dict[str, Any]:
-        self._may_come_back(type(error))
+    def _encode_exception(self, error: BaseException) -> dict[str, Any]:
+        self._register_exception(type(error))
         try:
             arguments = self.writer.write(error.args)
         except NotPlainData:
             arguments = None
         return {"f": describe_family(type(error)), "a": arguments}
 
-    def _may_come_back(self, kind: type[BaseException]) -> None:
-        """Lets the answer raise an exception that the tests define; none of a test framework: one skips a test."""
+    def _register_exception(self, kind: type[BaseException]) -> None:
+        """Let the answer raise an exception that the tests define, but not a framework's, which could skip a test."""
         file = getattr(sys.modules.get(kind.__module__), "__file__", None)
         own = kind.__module__ not in sys.stdlib_module_names and (not file or file.startswith(os.getcwd()))
         if own and issubclass(kind, Exception):
             self.exceptions.setdefault(kind.__name__, kind)
 
 
-def _longer(label: str, more: str) -> str:
+def _extend_label(label: str, more: str) -> str:
     """Append `more` to a label unless it is too long already, as after walking a linked list."""
-    return label + more if len(label) < _LONGEST_LABEL else label
+    return label + more if len(label) < _MAX_LABEL_LENGTH else label
 
 
 def _name(value: Any) -> str:
-    if type(value) is not str or not value.isidentifier() or len(value) > _LONGEST_NAME:
+    if type(value) is not str or not value.isidentifier() or len(value) > _MAX_NAME_LENGTH:
         raise InvalidMessage("a class with an invalid name")
     return value
 
 
-def _related(error: type[BaseException], other: type[BaseException]) -> bool:
+def _are_related(error: type[BaseException], other: type[BaseException]) -> bool:
     """Return whether the builtin base of one exception class is, or derives from, that of the other."""
-    first, second = (next(kind for kind in each.__mro__ if kind.__module__ == "builtins") for each in (error, other))
+    first = _find_builtin_ancestor(error)
+    second = _find_builtin_ancestor(other)
     return issubclass(first, second) or issubclass(second, first)
 
 
+def _find_builtin_ancestor(kind: type) -> type:
+    return next(base for base in kind.__mro__ if base.__module__ == "builtins")
+
+
 def _names(family: list[Any], depth: int = 0) -> frozenset[str]:
-    if depth > 30:
+    if depth > _MAX_INHERITANCE_DEPTH:
         raise InvalidMessage("a class with too many base classes")
     return frozenset((_name(family[0]),)).union(*(_names(base, depth + 1) for base in family[2]))
 
@@ -530,7 +542,7 @@ def _names(family: list[Any], depth: int = 0) -> frozenset[str]:
 _NAMED = (type, types.BuiltinFunctionType, types.MethodDescriptorType, types.FunctionType)
 
 
-def _path(value: Any) -> list[str] | None:
+def _find_import_path(value: Any) -> list[str] | None:
     """Return [module, name] of something of the standard library or numpy that the other side has too."""
     module = getattr(value, "__module__", None) or getattr(getattr(value, "__objclass__", None), "__module__", "")
     is_shared = isinstance(module, str) and module.partition(".")[0] in {*sys.stdlib_module_names, "numpy"}
@@ -557,51 +569,5 @@ def _get_message(self: BaseException) -> str:
     return getattr(self, "_said", None) or Exception.__str__(self)
 
 
-def _initialised(self: BaseException, *arguments: Any) -> None:
+def _init_exception(self: BaseException, *arguments: Any) -> None:
     self.args = arguments
-
-
-# ---- the module ------------------------------------------------------------------------------------------
-
-
-class SolutionModule(types.ModuleType):
-    """The answer's module, as tests import it. Modules that it imported are not accessible."""
-
-    def __init__(self, name: str, solution: RemoteSolution, public: Sequence[str]) -> None:
-        super().__init__(name)
-        self.__dict__["_solution"] = solution
-        self.__dict__["_public"] = public
-
-    def __getattr__(self, name: str) -> Any:
-        if name == "__all__":
-            return [each for each in self.__dict__["_public"] if hasattr(self, each)]
-        if name.startswith(("__", "_pytest")):
-            raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
-        return self.__dict__["_solution"].get(0, name, name)
-
-    def __setattr__(self, name: str, value: Any) -> None:
-        if name.startswith("__"):
-            super().__setattr__(name, value)
-        else:
-            self.__dict__["_solution"].assign(0, name, value)
-
-    def __delattr__(self, name: str) -> None:
-        self.__dict__["_solution"].delete(0, name)
-
-
-class SolutionFinder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
-    """Gives the answer's module under the names that the tests import it by. `public` is what `import *` takes."""
-
-    def __init__(self, solution: RemoteSolution, names: Sequence[str], public: Sequence[str]) -> None:
-        self.solution = solution
-        self.names = names
-        self.public = public
-
-    def find_spec(self, fullname: str, path: Any = None, target: Any = None) -> importlib.machinery.ModuleSpec | None:
-        return importlib.machinery.ModuleSpec(fullname, self) if fullname in self.names else None
-
-    def create_module(self, spec: importlib.machinery.ModuleSpec) -> types.ModuleType:
-        return SolutionModule(spec.name, self.solution, self.public)
-
-    def exec_module(self, module: types.ModuleType) -> None:
-        """Does nothing: the answer's module has already run."""

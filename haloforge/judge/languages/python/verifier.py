@@ -7,7 +7,7 @@ affect the answer through files or mocks get one process (shared_state.py).
 
 Terms of this package, besides the fields of plan.Suite and of the classes in runs.py:
 
-    plan       finding out from the task alone how its tests are run (plan.py)
+    plan       finding out from the task alone how its tests are run (plan/)
     suite      the task's tests, ready to run: the result of the plan
     mode       how answers to one task are judged: the suite, and what the reference solution showed
     run        the result of running the tests on one answer
@@ -120,10 +120,10 @@ class PythonTests(Verifier):
         self.reference_multiple = reference_multiple
         self.reference_floor_s = reference_floor_s
 
-        self._kept = IdleSandboxes()
-        weakref.finalize(self, self._kept.close)
+        self._idle_sandboxes = IdleSandboxes()
+        weakref.finalize(self, self._idle_sandboxes.close)
         self._projects = ProjectVerifier(self)
-        self._held = False
+        self._has_checked_packages = False
         """Whether `prepare` has seen that sandboxes can import the packages."""
         self._has_given_notice = False
         """Whether a bad task was already reported early. The full search for bad tasks checks the same ones again."""
@@ -183,7 +183,9 @@ class PythonTests(Verifier):
         total = max(passed, run.ran)
         if mode and suite and run.status != r.PASSED:
             total = max(total, mode.min_checks, suite.sites, passed + 1)
+
         reward = rewards.pytest if suite and suite.kind == PYTEST else rewards.tests
+        trust = mode.trust if mode and suite else ""
         return VerifyResult(
             success=run.status == r.PASSED,
             reward=reward(run.status, passed, total),
@@ -195,7 +197,7 @@ class PythonTests(Verifier):
             total=total,
             cpu_s=run.cpu_s,
             level=run.level,
-            trust=mode.trust if mode and mode.suite else "",
+            trust=trust,
             code=program.code if program else "",
         )
 
@@ -212,18 +214,21 @@ class PythonTests(Verifier):
         with lock:
             if key not in self._modes:
                 solution = task.origin.solution if get_profile(task.graded_as).is_checked else ""
-                mode = self._found(replace(task, reference=task.reference or solution or None))
-                mode = self._found(task) if solution and not mode.suite else mode
+                mode = self._choose_mode(replace(task, reference=task.reference or solution or None))
+                if solution and not mode.suite:  # the dataset's own solution may be faulty, so try without it
+                    mode = self._choose_mode(task)
                 if mode.suite and mode.trust == IN_PROCESS and self.trust == SPLIT:
                     mode = replace(mode, suite=None)
                 self._modes[key] = mode
             return self._modes[key]
 
-    def _found(self, task: Task) -> JudgingMode:
+    def _choose_mode(self, task: Task) -> JudgingMode:
         """Plan the task's suite, and run its reference, if any, to choose between two sandboxes and one process."""
         reference = assemble_answer(Answer(task.reference, task), "python").code if task.reference else None
         program = assemble_answer(Answer("", task, True), "python")
-        modules = frozenset(name.partition(".")[0] for name in self._list_shown() if not name.endswith("-info"))
+        modules = frozenset(
+            name.partition(".")[0] for name in self._list_mounted_packages() if not name.endswith("-info")
+        )
         try:
             suite = plans.plan_suite(task, program.tests, program.names, reference, self.kind, modules)
             if task.tests_kind != "files":
@@ -257,17 +262,19 @@ class PythonTests(Verifier):
         return JudgingMode(None, why_not=why_not)
 
     def _run_reference(self, code: str, task: Task, mode: JudgingMode) -> SuiteRun:
-        judge = self._split if mode.trust == SPLIT else self._in_process
+        judge = self._run_split if mode.trust == SPLIT else self._run_in_process
         set_fields = ("reached", "hidden", "changed")
 
         def record() -> tuple[dict[str, Any], bool]:
             run = judge(code, task, mode, task.time_limit_s or r.REFERENCE_CPU_S)
-            return vars(run) | {name: [*getattr(run, name)] for name in set_fields}, run.status == r.PASSED
+            lists = {name: list(getattr(run, name)) for name in set_fields}
+            return vars(run) | lists, run.status == r.PASSED
 
-        fields = run_reference_once(self, (task, mode.trust), record)
-        return SuiteRun(
-            **fields | {name: frozenset(fields[name]) for name in set_fields} | {"passed": (*fields["passed"],)}
-        )
+        fields = dict(run_reference_once(self, (task, mode.trust), record))
+        for name in set_fields:
+            fields[name] = frozenset(fields[name])
+        fields["passed"] = tuple(fields["passed"])
+        return SuiteRun(**fields)
 
     def _calibrate_mode(self, mode: JudgingMode, run: SuiteRun) -> JudgingMode:
         """Return `mode` with the expectations that follow from the reference's passing run."""
@@ -307,9 +314,16 @@ class PythonTests(Verifier):
             return super().untrusted(prompts)
         self.prepare()
         modes = iter(self._find_modes([task for task in prompts if not task.place]))
-        project_mode = JudgingMode(None, trust=IN_PROCESS, why_not=NOT_SPLIT)
-        all_modes = (project_mode if task.place else next(modes) for task in prompts)
-        return [mode.why_not if mode.suite is None and mode.trust == IN_PROCESS else "" for mode in all_modes]
+
+        reasons = []
+        for task in prompts:
+            if task.place:
+                reasons.append(NOT_SPLIT)
+                continue
+            mode = next(modes)
+            needs_one_process = mode.suite is None and mode.trust == IN_PROCESS
+            reasons.append(mode.why_not if needs_one_process else "")
+        return reasons
 
     def _find_modes(self, tasks: Sequence[Task]) -> list[JudgingMode]:
         """Return each task's mode. Only references run in parallel: threads would slow the in-process work down."""
@@ -326,11 +340,11 @@ class PythonTests(Verifier):
         """See Verifier.prepare; also imports the listed packages in a sandbox, to see that they are there."""
         level = super().prepare(languages)
         flavours = _flavours(self.kind == PYTEST, self.python_packages)
-        if self.python_packages and not self._held:
+        if self.python_packages and not self._has_checked_packages:
             for flavour in flavours:
                 with self.box({}, Limits(), flavour=flavour):
                     pass  # starting the sandbox imports the packages
-        self._held = True
+        self._has_checked_packages = True
         return level
 
     def required_tools(self, language: str) -> tuple[str, ...]:
@@ -343,11 +357,11 @@ class PythonTests(Verifier):
             return None
         return {
             "level": self.level, "machine": platform.machine(), "python": sys.version, "pytest": pytest_version(),
-            "packages": [name for name in self._list_shown() if name.endswith(".dist-info")],
+            "packages": [name for name in self._list_mounted_packages() if name.endswith(".dist-info")],
         }  # fmt: skip
 
     def cleanup(self) -> None:
-        self._kept.close()
+        self._idle_sandboxes.close()
         self._projects.close()
         super().cleanup()
 
@@ -355,7 +369,7 @@ class PythonTests(Verifier):
 
     def _run(self, code: str, task: Task, mode: JudgingMode, cpu_s: float) -> SuiteRun:
         assert mode.suite
-        judge = self._split if mode.trust == SPLIT else self._in_process
+        judge = self._run_split if mode.trust == SPLIT else self._run_in_process
         run = judge(code, task, mode, cpu_s)
 
         suite_with_helpers = plans.add_answer_helpers(mode.suite, code) if run.status == r.PASSED else None
@@ -365,18 +379,22 @@ class PythonTests(Verifier):
 
         if run.status == r.PASSED and mode.changed is not None and run.changed - mode.changed:
             # `f(items) == sorted(items)` also holds if f empties the list. So the tests must pass on copied arguments.
-            rerun = self._split(code, task, mode, cpu_s, sorted(run.changed - mode.changed))
-            if rerun.status == r.PASSED and (still_changed := rerun.changed - mode.changed):
+            rerun = self._run_split(code, task, mode, cpu_s, sorted(run.changed - mode.changed))
+            still_changed = rerun.changed - mode.changed
+            if rerun.status == r.PASSED and still_changed:
                 details = f"it changes the arguments of {min(still_changed)}, which the reference solution leaves alone"
                 rerun = replace(rerun, status=r.TESTS_FAILED, details=details)
             run = replace(rerun, cpu_s=run.cpu_s + rerun.cpu_s)
         return run
 
-    def _list_shown(self) -> list[str]:
+    def _list_mounted_packages(self) -> list[str]:
         """Return the entries of site-packages that the answer's sandbox sees."""
-        return [os.path.basename(path) for path in _flavours(False, self.python_packages)[0].packages]
+        answers_flavour, _ = _flavours(False, self.python_packages)
+        return [os.path.basename(path) for path in answers_flavour.packages]
 
-    def _split(self, code: str, task: Task, mode: JudgingMode, cpu_s: float, copied: Sequence[str] = ()) -> SuiteRun:
+    def _run_split(
+        self, code: str, task: Task, mode: JudgingMode, cpu_s: float, copied: Sequence[str] = ()
+    ) -> SuiteRun:
         """Run tests and answer in separate sandboxes. For `copied`, see tests_side.RemoteSolution."""
         suite = mode.suite
         assert suite
@@ -398,7 +416,9 @@ class PythonTests(Verifier):
             tests_socket,
             answers_socket,
             self.box(suite.beside, answers_limits, flavour=answers_flavour) as answers_box,
-            self._kept.borrow(self.level, self.shown(), tests_flavour, once=may_run_answers_text) as tests_box,
+            self._idle_sandboxes.borrow(
+                self.level, self.shown(), tests_flavour, once=may_run_answers_text
+            ) as tests_box,
         ):
             answers_box.begin(
                 f"{_PACKAGE}.solution_side:main", json.dumps({"code": code, **names}).encode(), channel=answers_socket
@@ -416,14 +436,14 @@ class PythonTests(Verifier):
             level=answers_box.level, was_idle=sandbox.WALL_LIMIT in (tested.ended_by, answered.ended_by),
         )  # fmt: skip
 
-    def _in_process(self, code: str, task: Task, mode: JudgingMode, cpu_s: float) -> SuiteRun:
+    def _run_in_process(self, code: str, task: Task, mode: JudgingMode, cpu_s: float) -> SuiteRun:
         """Run answer and tests in one process, which is only tamper-evident."""
         suite = mode.suite
         assert suite
         limits = self._limits(cpu_s, task)
         nonce = secrets.token_hex(16)
         host_socket, sandbox_socket = socket.socketpair()
-        flavour = _flavours(suite.kind == PYTEST, self.python_packages)[1]
+        _, flavour = _flavours(suite.kind == PYTEST, self.python_packages)
         argument = {"nonce": nonce, "code": code, "modules": suite.modules, "path": suite.code_path}
         files = {**suite.beside, **suite.files}
         with host_socket, sandbox_socket, self.box(files, limits, flavour=flavour) as shared_box:
@@ -477,10 +497,10 @@ def _exchange_suite(channel: socket.socket, nonce: str, suite: Suite, wall_s: fl
     except (StopIteration, ValueError, RecursionError, OSError):
         return None
 
-    is_well_formed = isinstance(report, dict) and all(
-        isinstance(report.get(name), list) for name in ("failed", "passed")
-    )
-    return report if is_well_formed and report.get("nonce") == nonce else None
+    if not isinstance(report, dict) or report.get("nonce") != nonce:
+        return None
+    is_well_formed = all(isinstance(report.get(name), list) for name in ("failed", "passed"))
+    return report if is_well_formed else None
 
 
 def _lines(channel: socket.socket, deadline: float) -> Iterator[bytes]:

@@ -26,7 +26,7 @@ MAX_MESSAGE_BYTES = 16 << 20
 MAX_NESTING = 100
 MAX_ITEMS = 10_000
 """Most items of an iterator that are sent at once; asking for later ones is an error."""
-_LONGEST_INT_BITS = 4000
+_MAX_DECIMAL_INT_BITS = 4000
 """Whole numbers up to this size are sent in decimal."""
 
 CONVERSIONS = ("int", "float", "complex", "bytes", "index", "abs", "round", "trunc")
@@ -117,15 +117,15 @@ class Wire:
         return data
 
 
-_MOST_DIGITS = 4300
+_MAX_DIGITS = 4300
 _DIGITS_AS_ZEROS = bytes.maketrans(b"123456789", b"000000000")
-_LONG_NUMBER = b"0" * _MOST_DIGITS
+_LONG_NUMBER = b"0" * _MAX_DIGITS
 """With all digits as zeros, a plain search finds a long number. A regular expression would start anew at each digit."""
 
 
 def parse_short_int(number: str) -> int:
     """Parse an int for `json.loads`. Raises ValueError if too long: those are sent in hex, read in linear time."""
-    if len(number) > _MOST_DIGITS:
+    if len(number) > _MAX_DIGITS:
         raise ValueError(f"a number of {len(number)} digits")
     return int(number)
 
@@ -139,10 +139,10 @@ _SCALARS = frozenset((type(None), bool, float, str))
 SIMPLE = _SCALARS | {int}
 _FACTORIES = {kind.__name__: kind for kind in (int, float, str, list, dict, set, tuple, bool)}
 _VIEWS = {type({}.keys()): "keys", type({}.values()): "values", type({}.items()): "items"}
-_SOME: tuple[Any, ...] = ([], (), "", b"", {}, set(), range(0), {}.values(), {}.items(), reversed([]))
+_ITERABLES: tuple[Any, ...] = ([], (), "", b"", {}, set(), range(0), {}.values(), {}.items(), reversed([]))
 _ITERATORS: tuple[type, ...] = (
     types.GeneratorType, map, filter, zip, enumerate, reversed, islice, type(reversed({})),
-    *(type(iter(x)) for x in _SOME),
+    *(type(iter(x)) for x in _ITERABLES),
 )  # fmt: skip
 MUTABLE: tuple[type[Any], ...] = (list, dict, set, bytearray, collections.deque)
 """Types whose values can change in place; numpy's array is added if numpy is installed."""
@@ -168,7 +168,7 @@ class Writer:
         if kind in _SCALARS:
             return value
         if kind is int:
-            return value if value.bit_length() < _LONGEST_INT_BITS else {"z": hex(value)}
+            return value if value.bit_length() < _MAX_DECIMAL_INT_BITS else {"z": hex(value)}
 
         is_mutable = kind is list or kind is dict or issubclass(kind, MUTABLE)
         number = self._number(value) if self._number and is_mutable else None
@@ -212,7 +212,8 @@ class Writer:
             return _WRITERS[kind](value, self, depth + 1)
         if isinstance(value, datetime.tzinfo | enum.Enum):
             return self.write_special(value, depth)
-        if isinstance(value, tuple) and (fields := _fields(value)) is not None:
+        fields = _fields(value) if isinstance(value, tuple) else None
+        if fields is not None:
             return {"n": [kind.__name__, fields, _items(tuple.__iter__(value), self, depth + 1)]}
         if kind in _VIEWS:
             return {"v": [_VIEWS[kind], _items(value, self, depth + 1)]}
@@ -226,7 +227,7 @@ def _all_simple(values: list[Any]) -> bool:
     """Whether JSON holds all these values as they are."""
     for value in values:
         if type(value) is int:
-            if value.bit_length() >= _LONGEST_INT_BITS:
+            if value.bit_length() >= _MAX_DECIMAL_INT_BITS:
                 return False
         elif type(value) not in _SCALARS:
             return False
@@ -279,7 +280,7 @@ def _has_string_keys(value: dict[Any, Any]) -> bool:
 def _dict_members(value: dict[str, Any], writer: Writer, depth: int) -> dict[str, Any]:
     written = value.copy()
     for key, member in value.items():
-        is_simple = member.bit_length() < _LONGEST_INT_BITS if type(member) is int else type(member) in _SCALARS
+        is_simple = member.bit_length() < _MAX_DECIMAL_INT_BITS if type(member) is int else type(member) in _SCALARS
         if not is_simple:
             written[key] = writer.write(member, depth)
     return written
@@ -430,13 +431,16 @@ class Reader:
         return found
 
     def _default(self, value: Any, depth: int) -> Any:
-        made, pairs = value
-        factory: Any = self.special(made, depth) if type(made) is dict else made and _FACTORIES[made]
+        factory, pairs = value
+        if type(factory) is dict:
+            factory = self.special(factory, depth)
+        elif factory:
+            factory = _FACTORIES[factory]
         return collections.defaultdict(factory, self._pairs(pairs, depth))
 
     def _deque(self, value: Any, depth: int) -> Any:
-        most, items = value
-        return collections.deque(self._items(items, depth), most if most is None else _expect(int, most))
+        maxlen, items = value
+        return collections.deque(self._items(items, depth), None if maxlen is None else _expect(int, maxlen))
 
     def _decimal(self, value: Any, depth: int) -> decimal.Decimal:
         found = decimal.Decimal(_expect(str, value))
@@ -446,7 +450,8 @@ class Reader:
     def _named(self, value: Any, depth: int) -> Any:
         name, fields, items = value
         words = (name, *fields)
-        if not all(type(word) is str and word.isidentifier() and len(word) < 200 for word in words) or len(words) > 256:
+        are_identifiers = all(type(word) is str and word.isidentifier() and len(word) < 200 for word in words)
+        if not are_identifiers or len(words) > 256:
             raise InvalidMessage("a named tuple with names that are not identifiers")
         if words not in self.named:
             if len(self.named) > 200:
@@ -480,7 +485,7 @@ class Reader:
         raise InvalidMessage(f"more than {MAX_ITEMS} items of an iterator")
 
 
-_SINGLES = {"NotImplemented": NotImplemented, "Ellipsis": ...}
+_SINGLETONS = {"NotImplemented": NotImplemented, "Ellipsis": ...}
 
 
 def _expect(kind: type, value: Any) -> Any:
@@ -515,7 +520,7 @@ _READERS: dict[str, Callable[[Reader, Any, int], Any]] = {
     "n": Reader._named,
     "v": Reader._view,
     "i": Reader._iterator,
-    "S": lambda r, v, d: _SINGLES[v],
+    "S": lambda r, v, d: _SINGLETONS[v],
 }
 
 if "numpy" in sys.modules:  # sandboxes that hold it imported it first; the others stay small

@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 
 from haloforge.judge.languages.python import solution_side, tests_side, wire
+from haloforge.judge.languages.python.solution_module import SolutionModule
 
 ANSWER = """
 import asyncio, collections, copy, datetime
@@ -114,7 +115,7 @@ def module():
 def answer():
     """The answer's module as tests see it. It is ours, so it needs no box."""
     with serving(ANSWER) as solution:
-        yield tests_side.SolutionModule("solution", solution, [])
+        yield SolutionModule("solution", solution, [])
 
 
 @contextlib.contextmanager
@@ -277,7 +278,7 @@ OF_CLASSES = ("<", "truth", "len", "in", "iteration", "index", "minus", "sort")
 @pytest.mark.parametrize("use", USES)
 def test_what_could_compare_an_object_is_refused_for_good(use):
     with serving(ANSWER) as solution:
-        answer = tests_side.SolutionModule("solution", solution, [])
+        answer = SolutionModule("solution", solution, [])
         for thing in (answer.Account(), answer.same, *([answer.Account] if use in OF_CLASSES else [])):
             solution.failure = None
             with pytest.raises(tests_side.Refused):
@@ -289,7 +290,7 @@ def test_what_could_compare_an_object_is_refused_for_good(use):
 def test_a_conversion_is_refused_where_the_object_has_it_and_else_an_error_of_type():
     able = "class Able:\n    def __float__(self):\n        return 2.0\n\n\nclass Plain:\n    x = 1\n"
     with serving(able) as solution:
-        answer = tests_side.SolutionModule("solution", solution, [])
+        answer = SolutionModule("solution", solution, [])
         for convert in (int, float, abs, round):
             with pytest.raises(TypeError):
                 convert(answer.Plain())
@@ -305,7 +306,7 @@ def test_modules_of_the_answer_do_not_cross(answer):
 
 def test_what_the_reference_gave_as_plain_data_may_not_be_an_object():
     with serving(ANSWER) as solution:
-        tests_side.SolutionModule("solution", solution, []).same(1)
+        SolutionModule("solution", solution, []).same(1)
         kinds = {label: list(kinds) for label, kinds in solution.kinds.items()}
     assert kinds["same()"] == ["plain"]
     for call in (lambda m: m.same(m.Account), lambda m: m.same(math.nan)):
@@ -313,7 +314,7 @@ def test_what_the_reference_gave_as_plain_data_may_not_be_an_object():
             serving(ANSWER, kinds) as solution,
             pytest.raises(tests_side.Refused, match="where the reference solution"),
         ):
-            call(tests_side.SolutionModule("solution", solution, []))
+            call(SolutionModule("solution", solution, []))
 
 
 @pytest.mark.parametrize(

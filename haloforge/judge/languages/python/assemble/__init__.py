@@ -129,7 +129,9 @@ def find_entry_points(task: Task) -> tuple[str, ...]:
     if open_prompt:
         imports = [node for node in open_prompt.tree.body if isinstance(node, IMPORT_NODES)]
         imported = {name for node in imports for name in find_bound_names(node)} - {open_prompt.function.name}
-        names = [name for name in names if name not in imported] or [open_prompt.function.name]
+        names = [name for name in names if name not in imported]
+        if not names:
+            return (open_prompt.function.name,)
     return tuple(dict.fromkeys(names))
 
 
@@ -147,7 +149,9 @@ def _list_tested_names(tests: ast.Module) -> list[str]:
             called.append(node.func.id)
             if node.func.id == "check" and node.args and isinstance(node.args[0], ast.Name):
                 checked.append(node.args[0].id)
-    return checked or [name for name in called if name not in defined and not hasattr(builtins, name)]
+    if checked:
+        return checked
+    return [name for name in called if name not in defined and not hasattr(builtins, name)]
 
 
 def find_given_code(task: Task, names: tuple[str, ...]) -> list[ast.stmt]:
@@ -174,7 +178,8 @@ def _find_open_prompt(task: Task) -> _OpenPrompt | None:
         for indent in (margin, margin + "    "):
             closed = f"{code.rstrip()}\n{indent}pass\n"
             tree = parse_python(closed)
-            if tree and (function := _find_last_function(tree)):
+            function = _find_last_function(tree) if tree else None
+            if tree and function:
                 return _OpenPrompt(code, closed, tree, function, indent)
     return None
 
@@ -186,10 +191,10 @@ def _find_last_function(tree: ast.Module) -> ast.FunctionDef | ast.AsyncFunction
         node = node.body[-1]
     if not isinstance(node, FUNCTION_NODES) or not isinstance(node.body[-1], ast.Pass):
         return None
-    return node if all(says_nothing(part) for part in node.body[:-1]) else None
+    return node if all(is_docstring_or_import(part) for part in node.body[:-1]) else None
 
 
-def says_nothing(node: ast.stmt) -> bool:
+def is_docstring_or_import(node: ast.stmt) -> bool:
     """Return whether `node` is a docstring or an import, which some prompts put before the docstring."""
     return isinstance(node, IMPORT_NODES) or (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
 

@@ -162,8 +162,9 @@ def _list_packages_in(folder: Path, depth: int = 3) -> Iterator[Path]:
 def _list_editable_roots(site: Path) -> Iterator[Path]:
     """Yield folders that editable installs put on the path."""
     for file in sorted(site.glob("*.pth")):
-        lines = file.read_text(errors="replace").splitlines()
-        yield from (Path(line).resolve() for line in lines if line.startswith("/") and os.path.isdir(line))
+        for line in file.read_text(errors="replace").splitlines():
+            if line.startswith("/") and os.path.isdir(line):
+                yield Path(line).resolve()
     for file in sorted(site.glob("__editable__*finder.py")):
         mapping = "".join(re.findall(r"(?m)^MAPPING\b.*", file.read_text(errors="replace")))
         yield from (Path(path).resolve().parent for path in re.findall(r"'\w+': '(/[^']+)'", mapping))
@@ -201,7 +202,8 @@ def _list_modules(names: list[str] | set[str], root: str) -> Iterator[tuple[str,
 def _list_copies(site: Path, name: str) -> Iterator[Path]:
     """Yield the installed and vendored copies of one of the project's modules."""
     for folder in (site, *_list_vendor_folders(site)):
-        if (copy := folder / name).exists():
+        copy = folder / name
+        if copy.exists():
             yield copy
             yield from copy.parent.glob(f"__pycache__/{copy.stem}.*.pyc")
 

@@ -95,8 +95,11 @@ class PythonSuite(Suite):
             if reply["status"] == _LOST and len(batch) > 1:  # some test ended the sandbox: bisect to find it
                 yield from self.record(batch[: len(batch) // 2], limit_s, events)
                 remaining = remaining[len(batch) // 2 :]
-            elif len(results) < len(batch) and (reply["ending"] or reply["status"] or not results):
-                yield Recorded(remaining.pop(0), *_explain_end(reply), 0.0, {})
+            elif len(results) < len(batch):
+                ended_early = reply["ending"] or reply["status"] or not results
+                if ended_early:  # the first test without a result is to blame
+                    status, message = _explain_end(reply)
+                    yield Recorded(remaining.pop(0), status, message, 0.0, {})
 
     def stop_tracing(self) -> None:
         self._records = False
@@ -114,7 +117,8 @@ class PythonSuite(Suite):
 
         nonce = secrets.token_hex(16)
         reply, events = self._ask(known_tests, edit, limit, nonce=nonce, watching=watching)
-        if error := next((event["syntax_error"] for event in events if "syntax_error" in event), ""):
+        error = next((event["syntax_error"] for event in events if "syntax_error" in event), "")
+        if error:
             return SuiteRun(r.COMPILE_ERROR, message=str(error), cpu_s=reply["cpu_s"])
 
         passed = {event.get("test") for event in events if event.get("outcome") == "passed"}
@@ -204,7 +208,9 @@ class PythonSuite(Suite):
             raise
 
         events = _parse_events(reply["events"])
-        self._known = {test for event in events for test in (*event.get("tests", ()), *event.get("doctests", ()))}
+        self._known = set()
+        for event in events:
+            self._known.update(event.get("tests", ()), event.get("doctests", ()))
         return events
 
     def _describe_command(self) -> tuple[list[str], str, dict[str, str]]:
@@ -231,10 +237,12 @@ class PythonSuite(Suite):
             return SuiteRun(r.RUNTIME_ERROR, message=str(e)), []
 
         ended = [event for event in _parse_events(reply["texts"][0]) if "ended" in event]
-        if not (reply["code"] or reply["ending"]) and len(ended) >= self.part.setup["processes"]:
+        has_failed = reply["code"] or reply["ending"]
+        if not has_failed and len(ended) >= self.part.setup["processes"]:
             return SuiteRun(r.PASSED, 1, cpu_s=reply["cpu_s"]), ended
         status = STATUS_OF_ENDING.get(reply["ending"], r.TESTS_FAILED)
-        return SuiteRun(status, 0, WHOLE_COMMAND, reply["output"].strip().rpartition("\n")[2], reply["cpu_s"]), ended
+        last_line = reply["output"].strip().rpartition("\n")[2]
+        return SuiteRun(status, 0, WHOLE_COMMAND, message=last_line, cpu_s=reply["cpu_s"]), ended
 
     def _record_command(self, limit_s: float) -> Recorded:
         run, ended = self._run_command(None, limit_s)
@@ -261,6 +269,7 @@ def _parse_events(text: str) -> list[Event]:
     events = []
     for line in text.split("\n"):
         with contextlib.suppress(ValueError, RecursionError):
-            if isinstance(event := json.loads(line), dict) and isinstance(event.get("test", ""), str):
+            event = json.loads(line)
+            if isinstance(event, dict) and isinstance(event.get("test", ""), str):
                 events.append(event)
     return events

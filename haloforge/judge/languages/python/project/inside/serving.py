@@ -33,7 +33,7 @@ TEST_FILES = frozenset(SETTINGS["test_files"])
 PASSED = "passed"
 FAILED = "failed"
 SKIPPED = "skipped"
-MOST_MESSAGE_CHARACTERS = 400
+MAX_MESSAGE_CHARACTERS = 400
 _EVENTS_BEYOND_THE_FORK = ("os.kill", "os.killpg", "os.system", "subprocess.Popen", "socket.connect")
 """Audit events by which a runner's last hooks could shut down a server that the next job needs."""
 _PR_SET_DUMPABLE = 4
@@ -125,7 +125,7 @@ def describe_error(error: BaseException, frames: TracebackType | None) -> str:
     message = re.sub(r"\b0x[0-9a-f]{6,}\b", "0x...", message.replace(f"{HOME}/{SETTINGS['project']}/", ""))
     places = ((frame.f_code.co_filename, number or 0) for frame, number in traceback.walk_tb(frames))
     line = next((linecache.getline(file, number).strip() for file, number in places if TRACER.locate(file)), "")
-    return f"{line}\n{message}"[:MOST_MESSAGE_CHARACTERS].strip()
+    return f"{line}\n{message}"[:MAX_MESSAGE_CHARACTERS].strip()
 
 
 def replace_until_serving(owner: Any, name: str, value: Any) -> None:

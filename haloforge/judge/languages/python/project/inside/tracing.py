@@ -13,7 +13,7 @@ from types import CodeType, FrameType
 from typing import Any, Dict, Set
 
 Lines = Dict[str, Set[int]]
-MOST_EVENTS = 2000
+MAX_EVENTS = 2000
 """If a function runs more lines than this in one test, all its lines count as run, and tracing it stops."""
 
 
@@ -23,7 +23,7 @@ class Tracer:
         self._paths: dict[str, str] = {}
         self._lines: Lines = {}
         self._tracers_by_code: dict[int, tuple[CodeType, Any]] = {}
-        self._most = 0.0
+        self._max_events = 0.0
 
     def locate(self, file: str) -> str:
         """Return the path of a file in the project; "" if it lies elsewhere."""
@@ -33,7 +33,7 @@ class Tracer:
         return self._paths[file]
 
     def start(self, exact: bool = False) -> None:
-        self._most = float("inf") if exact else MOST_EVENTS
+        self._max_events = float("inf") if exact else MAX_EVENTS
         threading.settrace(self._on_call)
         sys.settrace(self._on_call)
 
@@ -63,7 +63,7 @@ class Tracer:
         if not path:
             return None
         lines = self._lines.setdefault(path, set())
-        events_left = self._most
+        events_left = self._max_events
 
         def on_line(frame: FrameType, event: str, argument: Any) -> Any:
             nonlocal events_left

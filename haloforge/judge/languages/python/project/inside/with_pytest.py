@@ -67,7 +67,7 @@ def pytest_collectreport(report: Any) -> None:
         text = re.sub(r"(?m)^E +", "", str(report.longrepr).strip())
         error_starts = [match.start() for match in re.finditer(r"(?m)^[\w.]+(?:Error|Exception): ", text)]
         _errors[report.nodeid] = text[error_starts[-1] if error_starts else text.rfind("\n") + 1 :][
-            : serving.MOST_MESSAGE_CHARACTERS
+            : serving.MAX_MESSAGE_CHARACTERS
         ]
 
 

@@ -57,7 +57,7 @@ class _Result(unittest.TestResult):
             self._outcome = FAILED
             self._message = serving.describe_error(err[1], err[2])
             if "Failed example:" in str(err[1]):  # drop the location with which a doctest's report begins
-                self._message = str(err[1]).partition("Failed example:")[2].strip()[: serving.MOST_MESSAGE_CHARACTERS]
+                self._message = str(err[1]).partition("Failed example:")[2].strip()[: serving.MAX_MESSAGE_CHARACTERS]
 
     addFailure = addError
 

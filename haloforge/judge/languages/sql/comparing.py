@@ -99,8 +99,14 @@ class Expected:
         reverse_scan = self.rows if backwards is None else self._normalise(backwards)
         self.is_arbitrary = not Counter(self.rows) == Counter(up) == Counter(down) == Counter(reverse_scan)
         """Whether the result depends on SQLite's choices, as when a LIMIT cuts through a tie."""
-        pairs = [(order, order) for order in (self.rows, up, down)] if self.is_arbitrary else [(up, down)]
-        self._choices = [_group_ties(*pair) if rule.order else [Counter(pair[0])] for pair in pairs]
+
+        tie_orders = [(up, down)]
+        if self.is_arbitrary:  # then each of the reference's results is right as it stands
+            tie_orders = [(result, result) for result in (self.rows, up, down)]
+        if rule.order:
+            self._choices = [_group_ties(ascending, descending) for ascending, descending in tie_orders]
+        else:
+            self._choices = [[Counter(ascending)] for ascending, _ in tie_orders]
 
     def accepts(self, rows: Rows) -> bool:
         actual = self._normalise(rows)
@@ -110,25 +116,32 @@ class Expected:
 
     def resembles(self, rows: Rows, keeps_order: bool) -> bool:
         """Whether the rows are right apart from row order, column order, extra columns and rounding."""
-        if not (rows and self.rows and 0 <= len(rows[0]) - len(self.rows[0]) <= MAX_EXTRA_COLUMNS):
+        if not rows or not self.rows:
+            return False
+        extra_columns = len(rows[0]) - len(self.rows[0])
+        if not 0 <= extra_columns <= MAX_EXTRA_COLUMNS:
             return False
 
         # For each expected column, find the answer's columns that have the same set of values.
         actual_columns = list(zip(*rows, strict=True))
-        choices = []
-        for expected_column in zip(*self.rows, strict=True):
-            pairs = [(at, *_round_alike(column, expected_column)) for at, column in enumerate(actual_columns)]
-            choices.append([(at, actual, expected) for at, actual, expected in pairs if {*actual} == {*expected}])
+        choices = [_find_matching_columns(actual_columns, column) for column in zip(*self.rows, strict=True)]
 
         # Try the assignments of those columns until one gives the expected rows.
         for choice in islice(product(*choices), MAX_COLUMN_TRIES):
             indexes, chosen_columns, expected_columns = zip(*choice, strict=True)
             actual = self._normalise(list(zip(*chosen_columns, strict=True)))
             expected = self._normalise(list(zip(*expected_columns, strict=True)))
-            if len({*indexes}) == len(indexes) and Counter(actual) == Counter(expected):
-                as_expected = dict(zip(zip(*expected_columns, strict=True), self.rows, strict=True))
-                if not keeps_order or actual == expected or self.accepts([as_expected.get(row, row) for row in actual]):
-                    return True
+            uses_column_twice = len(set(indexes)) < len(indexes)
+            if uses_column_twice or Counter(actual) != Counter(expected):
+                continue
+            if not keeps_order or actual == expected:
+                return True
+
+            # The orders may differ only within ties, which are known for the unrounded rows.
+            rounded_rows = zip(*expected_columns, strict=True)
+            unrounded = dict(zip(rounded_rows, self.rows, strict=True))
+            if self.accepts([unrounded.get(row, row) for row in actual]):
+                return True
         return False
 
     def explain_difference(self, rows: Rows, is_secret: bool = False) -> str:
@@ -145,6 +158,16 @@ class Expected:
         return list(rows if self._rule.duplicates else dict.fromkeys(rows))
 
 
+def _find_matching_columns(columns: Rows, expected: ResultRow) -> list[tuple[int, ResultRow, ResultRow]]:
+    """Return (index, rounded column, rounded `expected`) for each column with the expected set of values."""
+    matches = []
+    for index, column in enumerate(columns):
+        rounded, rounded_expected = _round_alike(column, expected)
+        if set(rounded) == set(rounded_expected):
+            matches.append((index, rounded, rounded_expected))
+    return matches
+
+
 def _round(value: object) -> object:
     has_fraction = isinstance(value, float) and not value.is_integer()
     return float(f"{value:.{SIGNIFICANT_DIGITS}g}") if has_fraction else value
@@ -157,12 +180,16 @@ def _round_alike(first: ResultRow, second: ResultRow) -> tuple[ResultRow, Result
     """
 
     def read(value: object) -> object:
-        if isinstance(value, str) and (numeral := _NUMERAL.fullmatch(value)):
-            value = float(value) if numeral[1] else int(value)
-        return Decimal(repr(_round(value))).normalize() if isinstance(value, float) and abs(value) < 1e15 else value
+        numeral = _NUMERAL.fullmatch(value) if isinstance(value, str) else None
+        if numeral:
+            value = float(numeral[0]) if numeral[1] else int(numeral[0])
+        if isinstance(value, float) and abs(value) < 1e15:
+            return Decimal(repr(_round(value))).normalize()
+        return value
 
     def count_places(column: Sequence[object]) -> int:
-        return max((-int(value.as_tuple().exponent) for value in column if isinstance(value, Decimal)), default=99)
+        decimals = [value for value in column if isinstance(value, Decimal)]
+        return max((-int(value.as_tuple().exponent) for value in decimals), default=SIGNIFICANT_DIGITS)
 
     def shorten(value: object) -> object:
         if not isinstance(value, Decimal):
@@ -181,7 +208,9 @@ def _show(rows: Rows, is_secret: bool) -> str:
         return HIDDEN if hides else repr(hide_secrets(row, "", wary=True))[:60]
 
     first = ", ".join(map(show, rows[:2]))
-    return f"{len(rows)} rows ({first}, …)" if len(rows) > 2 else first or "no rows"
+    if len(rows) > 2:
+        return f"{len(rows)} rows ({first}, …)"
+    return first or "no rows"
 
 
 def _group_ties(up: Rows, down: Rows) -> list[Counter[ResultRow]]:
@@ -222,6 +251,8 @@ def _matches_in_any_column_order(rows: Rows, expected: Rows, keeps_order: bool) 
     def extend(chosen: list[ResultRow], remaining: Counter[ResultRow]) -> bool:
         if Counter(zip(*chosen, strict=True)) != Counter(zip(*expected_columns[: len(chosen)], strict=True)):
             return False
-        return not remaining or any(extend([*chosen, column], remaining - Counter([column])) for column in remaining)
+        if not remaining:
+            return True
+        return any(extend([*chosen, column], remaining - Counter([column])) for column in remaining)
 
     return extend([], Counter(columns))

@@ -85,7 +85,10 @@ def _decode_query(value: re.Match[str]) -> str:
 
 def _trim_block(block: str) -> str:
     """Return the block without any prose after its statements."""
-    end, is_whole = _find_end(f"{block}\n", 0) if _parse(split_queries(block)[-1]) == _INVALID else (0, False)
+    last_statement = split_queries(block)[-1]
+    if _parse(last_statement) != _INVALID:
+        return block
+    end, is_whole = _find_end(f"{block}\n", 0)
     return block[:end] if is_whole else block
 
 
@@ -93,7 +96,8 @@ def _search_prose(reply: str) -> Iterator[tuple[tuple[int, ...], str]]:
     """Yield (sort key, statement) for the statements in prose. The likeliest has the lowest key."""
     reply = f"{reply}\n\n"
     end = 0
-    for word in islice((word for word in _WORD.finditer(reply) if _begins_statement(word[0])), MAX_STARTS):
+    first_words = (word for word in _WORD.finditer(reply) if _begins_statement(word[0]))
+    for word in islice(first_words, MAX_STARTS):
         start = word.start()
         first_word = word[0]
         before = reply[max(0, start - 80) : start]
@@ -103,9 +107,12 @@ def _search_prose(reply: str) -> Iterator[tuple[tuple[int, ...], str]]:
 
         end, is_whole = _find_end(reply, start, before[-1:])
         follows_line_start_or_colon = before.rstrip(" \t")[-1:] in "\n:"
-        if is_whole or first_word.isupper() or (follows_line_start_or_colon and first_word.islower()):
-            statement = reply[start : end if is_whole else reply.find("\n\n", start)].partition("```")[0]
-            yield (first_word.istitle(), not follows_line_start_or_colon, first_word.islower(), start), statement
+        looks_like_code = first_word.isupper() or (follows_line_start_or_colon and first_word.islower())
+        if is_whole or looks_like_code:
+            statement_end = end if is_whole else reply.find("\n\n", start)
+            statement = reply[start:statement_end].partition("```")[0]
+            sort_key = (first_word.istitle(), not follows_line_start_or_colon, first_word.islower(), start)
+            yield sort_key, statement
 
 
 def _find_end(text: str, start: int, before: str = "") -> tuple[int, bool]:
@@ -123,20 +130,28 @@ def _find_end(text: str, start: int, before: str = "") -> tuple[int, bool]:
         line = text[pause.end() : pause.end() + 400].lstrip().split("\n")[0]
         state = _parse(statement)
         word = "".join(line.split()[:1])
-        if state == _INVALID or (state == _UNFINISHED and pause[0][0] != "\n"):
+        at_line_end = pause[0].startswith("\n")
+        at_semicolon = pause[0] == ";"
+        if state == _INVALID or (state == _UNFINISHED and not at_line_end):
             break
+
         end = pause.start()
-        if pause[0] == ";" and word and _begins_statement(word) and not word.istitle():
+        has_next_statement = at_semicolon and word and _begins_statement(word) and not word.istitle()
+        if has_next_statement:
             statement_start = pause.end()
-        elif state != _UNFINISHED and not (pause[0][0] == "\n" and word and _goes_on(statement, line, word)):
-            return end + (pause[0] == ";"), True
+        elif state != _UNFINISHED:
+            continues_on_next_line = at_line_end and word and _goes_on(statement, line, word)
+            if not continues_on_next_line:
+                return (pause.end() if at_semicolon else end), True
     return end, False
 
 
 def _goes_on(statement: str, line: str, word: str) -> bool:
     """Whether `line`, which starts with `word`, continues the complete statement before it. A faulty clause does."""
     if _parse(f"{statement}\n{line}") != _INVALID:
-        return not (word == "|" or (word == line.strip() and word.istitle()))  # a table row, or a heading
+        is_table_row = word == "|"
+        is_heading = word == line.strip() and word.istitle()
+        return not (is_table_row or is_heading)
     is_clause = _parse(f"{statement}\n{word}") == _UNFINISHED or (word.isupper() and not is_prose(line))
     return is_clause and word.isalpha() and not word.istitle()
 
@@ -147,12 +162,20 @@ def _choose(candidates: Sequence[str], blocks: Sequence[str]) -> str:
 
     def is_part(part: str, whole: str) -> bool:
         before, shared, after = flat[whole].partition(flat[part])
+        if not shared:
+            return False
+        if "(" in before:  # a subquery
+            return True
         is_unclosed = ";" in whole and ";" not in part  # otherwise it may be a shorter second attempt
         is_continued = is_unclosed or any(other in after for other in flat.values())
-        return bool(shared and ("(" in before or (after and is_continued)))
+        return bool(after) and is_continued
+
+    def is_outermost(text: str) -> bool:
+        return not any(is_part(text, whole) for whole in attempts)
 
     attempts = [text for text in candidates if _parse(text) != _OTHER_STATEMENT]
-    outermost = [text for text in attempts if not any(is_part(text, whole) for whole in attempts)] or candidates
+    outermost = list(filter(is_outermost, attempts)) or candidates
     queries = [text for text in outermost if _parse(text) == _QUERY]
     with_from = [query for query in queries if "from" in _WORD.findall(mask(query).lower())]
-    return (with_from or queries or outermost or [""])[0]
+    preferred = with_from or queries or outermost
+    return preferred[0] if preferred else ""

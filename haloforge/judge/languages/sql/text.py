@@ -34,7 +34,8 @@ def strip_end(query: str) -> str:
 
 def split_queries(text: str) -> list[str]:
     """Split a text at the semicolons between its queries."""
-    return [query for match in re.finditer("[^;]+", mask(text)) if (query := strip_end(text[slice(*match.span())]))]
+    queries = [strip_end(text[match.start() : match.end()]) for match in re.finditer("[^;]+", mask(text))]
+    return [query for query in queries if query]
 
 
 def list_literals(query: str) -> list[str]:
@@ -82,7 +83,9 @@ def quote_names_strictly(query: str) -> str:
         after = masked[match.end() :]
         is_listed = before.rstrip().endswith(",") and before.count("(") == before.count(")")
         is_column = is_listed or _BEFORE_COLUMN.search(before) or _AFTER_COLUMN.match(after)
-        if is_column and (name := _QUOTED_NAME.fullmatch(query, *match.span())) and not after.lstrip().startswith("||"):
+        is_concatenated = after.lstrip().startswith("||")
+        name = _QUOTED_NAME.fullmatch(query, *match.span())
+        if name and is_column and not is_concatenated:
             query = f"{query[: match.start()]}`{name[1]}`{query[match.end() :]}"
     return query
 
@@ -112,7 +115,8 @@ def break_ties(query: str, columns: int) -> list[str]:
     for direction in ("ASC", "DESC"):
         text = query
         for at, depth in ends:
-            keys = "".join(f", {number} {direction}" for number in range(1, (1 if depth else columns) + 1))
+            known_columns = 1 if depth else columns  # a subquery may have only one
+            keys = "".join(f", {number} {direction}" for number in range(1, known_columns + 1))
             text = f"{text[:at]}\n{keys} {text[at:]}"
         variants.append(text)
     return variants

@@ -72,6 +72,9 @@ class _Checks:
     must_read: bool = False
     """Whether a query that reads no table is refused, since the copies might not tell it from the reference."""
 
+    def expects_nothing(self) -> bool:
+        return all(is_empty(expected.rows) for expected in self.expected.values())
+
 
 def is_sql_task(task: Task) -> bool:
     return task.database is not None or parse_language(task.language) == "sql"
@@ -113,7 +116,8 @@ class SqlVerifier(Verifier):
         weakref.finalize(self, self._idle.close)
 
     def check(self, prompts: Sequence[Task]) -> None:
-        if lacking := {prompt.id: 'has no "database"' for prompt in prompts if not prompt.database}:
+        lacking = {prompt.id: 'has no "database"' for prompt in prompts if not prompt.database}
+        if lacking:
             raise BadInput(f"SQL is judged by its rows, which is not possible for {format_reasons(lacking)}")
 
     def fingerprint(self) -> dict[str, Any] | None:
@@ -124,10 +128,11 @@ class SqlVerifier(Verifier):
 
         def explain(task: Task) -> str:
             usable = self._list_checks(task)
-            finds_nothing = any(
-                all(is_empty(expected.rows) for expected in checks.expected.values()) for checks in usable
-            )
-            return usable[0].fault or ("any query that finds nothing would pass" if finds_nothing else "")
+            if usable[0].fault:
+                return usable[0].fault
+            if any(checks.expects_nothing() for checks in usable):
+                return "any query that finds nothing would pass"
+            return ""
 
         tasks = [prompt for prompt in prompts if prompt.database]
         with ThreadPoolExecutor(self.max_workers) as pool:
@@ -193,9 +198,15 @@ class SqlVerifier(Verifier):
         for result, (path, expected) in zip(results, expected_by_path.items(), strict=True):
             is_excused = path != snapshot and _misses_rightly(result, expected, original, THINNED in path.name)
             checked = result if is_excused else _find_failure(result, expected)
-            failure = failure if failure.status else checked
-            passed += not failure.status
-            if checked.status and (result.status or not expected.resembles(result.rows, keeps_order)):
+            if not failure.status:
+                failure = checked
+            if not failure.status:
+                passed += 1
+
+            if not checked.status:
+                continue
+            is_nearly_right = not result.status and expected.resembles(result.rows, keeps_order)
+            if not is_nearly_right:
                 is_lenient = False
                 break
 
@@ -205,15 +216,23 @@ class SqlVerifier(Verifier):
             where = ""
             is_lenient = False
 
-        success_details = "the expected rows" + (f", also on {passed - 1} changed copies" if passed > 1 else "")
+        if failure.status:
+            details = make_printable(f"the query {where}{failure.details}")
+        elif passed > 1:
+            details = f"the expected rows, also on {passed - 1} changed copies"
+        else:
+            details = "the expected rows"
+
         status = failure.status or r.PASSED
         metadata |= {"language": "sql", "right_on_database": passed > 0, "lenient": is_lenient}
+        if failure.was_idle:
+            metadata["ended_by"] = WALL_LIMIT
         return VerifyResult(
             success=status == r.PASSED,
             reward=rewards.tests(status, passed, len(expected_by_path)),
-            details=make_printable(f"the query {where}{failure.details}") if failure.status else success_details,
+            details=details,
             error=failure.error and make_printable(failure.error),
-            metadata=metadata | ({"ended_by": WALL_LIMIT} if failure.was_idle else {}),
+            metadata=metadata,
             status=status,
             passed=passed,
             total=len(expected_by_path),
@@ -225,7 +244,8 @@ class SqlVerifier(Verifier):
 
     def _list_checks(self, task: Task) -> list[_Checks]:
         """Return the checks of the reference, and those of each other reference that works."""
-        if (database := task.database) is None:
+        database = task.database
+        if database is None:
             return [_Checks(Rule(), fault="the task has no database")]
         references = [(task.reference or "", task.tests), *((other, "") for other in database.other_references)]
         all_checks = [
@@ -256,15 +276,16 @@ class SqlVerifier(Verifier):
                 snapshot, [snapshot, *copies], query, rule, limits
             )
             if original_result.status:
-                raise BadInput(
-                    f"its reference {': '.join(filter(None, (original_result.details, original_result.error)))}"
-                )
+                reason = ": ".join(filter(None, (original_result.details, original_result.error)))
+                raise BadInput(f"its reference {reason}")
 
             # A generic sample may lack the rows that the query is about. Then sample again for this query.
             original = expected.pop(snapshot)
-            is_mostly_empty = 2 * sum(not is_empty(on_copy.rows) for on_copy in expected.values()) < len(copies)
+            copies_with_rows = sum(not is_empty(on_copy.rows) for on_copy in expected.values())
+            is_mostly_empty = 2 * copies_with_rows < len(copies)
             if is_mostly_empty and SAMPLE in copies[0].name and not is_empty(original.rows):
-                expected = self._run_reference(snapshot, databases.find_copies(snapshot, query), query, rule, limits)[0]
+                copies_for_query = databases.find_copies(snapshot, query)
+                expected, _, _ = self._run_reference(snapshot, copies_for_query, query, rule, limits)
         except BadInput as e:
             return _Checks(rule, fault=make_printable(str(e)))
 
@@ -299,14 +320,17 @@ class SqlVerifier(Verifier):
             pair = [result.rows for result in tie_results[2 * number : 2 * number + 2] if not result.status]
             ties = pair if len(pair) == 2 else ()
             expected[path] = Expected(
-                result_rows, rule, ties, backwards.get(path, result_rows), results[0].reads_a_secret
+                result_rows, rule, ties, backwards=backwards.get(path, result_rows), is_secret=results[0].reads_a_secret
             )
         return expected, results[0], cpu_s
 
     def _choose_time_limit(self, task: Task, checks: _Checks, snapshot: Path) -> tuple[float, dict[str, Any]]:
         scan_s = snapshot.stat().st_size / SCANNED_BYTES_PER_S
-        if (fixed_limit_s := task.time_limit_s or checks.rule.time_limit_s) or checks.reference_s is None:
-            return fixed_limit_s or max(self.cpu_s, scan_s), {}
+        fixed_limit_s = task.time_limit_s or checks.rule.time_limit_s
+        if fixed_limit_s:
+            return fixed_limit_s, {}
+        if checks.reference_s is None:
+            return max(self.cpu_s, scan_s), {}
         return compute_reference_limit(checks.reference_s, self.reference_multiple, max(self.reference_floor_s, scan_s))
 
     def _make_limits(self, cpu_s: float, memory_mb: int | None) -> Limits:

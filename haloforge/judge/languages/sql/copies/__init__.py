@@ -61,7 +61,8 @@ def print_copies(argument: bytes) -> None:
     path, query = json.loads(argument)
     source = open_database(path)
     tables, links = read_tables(source)
-    if is_sampled := any(len(table.rows) < table.count for table in tables):
+    is_sampled = any(len(table.rows) < table.count for table in tables)
+    if is_sampled:
         sample_tables(source, tables, links, query)
     links_with_totals = fix_stored_totals(links)
 
@@ -115,33 +116,52 @@ def sample_tables(source: sqlite3.Connection, tables: Sequence[Table], links: Se
     rng = random.Random(0)
 
     # Start from random rows, and from rows that match the query.
+    owning_tables = {link.parent for link in owners.values() if link}
     for table in tables:
-        if table.count > MAX_CODES or any(link and link.parent is table for link in owners.values()):
+        if table.count > MAX_CODES or table in owning_tables:
             seeds = MIN_SEEDS if owners[table] else max(MIN_SEEDS, round(share * table.count))
             table.rows = _draw_rows(source, table, seeds, rng)
             _add_rows(table, _find_matches(source, table, query))
 
     # Follow the foreign keys until no row is added, or the sample is too large.
-    count = 0
-    while count != (count := sum(len(table.rows) for table in tables)) and count < 2 * WHOLE_ROWS:
+    previous_count = 0
+    while True:
+        count = sum(len(table.rows) for table in tables)
+        if count == previous_count or count >= 2 * WHOLE_ROWS:
+            return
+        previous_count = count
+
         for link in links:
-            parent_keys = {pick_key(row, link.parent_columns) for row in link.parent.rows}
-            orphans = [row for row in link.child.rows if pick_key(row, link.child_columns) not in parent_keys]
-            _add_rows(link.parent, _look_up(source, link.parent, link.parent_columns, orphans, link.child_columns))
+            _add_parents(source, link)
             if count < WHOLE_ROWS:
-                owns = link == owners[link.child]
-                parents = [row for row, children in link.group_children().items() if owns or not children]
-                child_rows = _look_up(source, link.child, link.child_columns, parents, link.parent_columns, not owns)
-                _add_rows(link.child, child_rows)
+                _add_children(source, link, are_owned=link == owners[link.child])
+
+
+def _add_parents(source: sqlite3.Connection, link: Link) -> None:
+    """Add the rows that sampled children refer to."""
+    parent_keys = {pick_key(row, link.parent_columns) for row in link.parent.rows}
+    orphans = [row for row in link.child.rows if pick_key(row, link.child_columns) not in parent_keys]
+    _add_rows(link.parent, _look_up(source, link.parent, link.parent_columns, orphans, link.child_columns))
+
+
+def _add_children(source: sqlite3.Connection, link: Link, are_owned: bool) -> None:
+    """Add all children of the sampled parents if they are owned, else one for each parent that has none yet."""
+    parents = [row for row, children in link.group_children().items() if are_owned or not children]
+    child_rows = _look_up(source, link.child, link.child_columns, parents, link.parent_columns, one_each=not are_owned)
+    _add_rows(link.child, child_rows)
 
 
 def _find_owner(table: Table, links: Sequence[Link]) -> Link | None:
     """Return the link to the parent that the table is named after, or else to its largest one."""
-    parent_links = (link for link in links if link.child is table is not link.parent and not link.parent.is_lookup)
-    fitting = (link for link in parent_links if table.count < SAMPLED_ROWS * link.parent.count)
-    return max(
-        fitting, key=lambda link: (find_stem(link.parent) in table.name.lower(), link.parent.count), default=None
-    )
+
+    def may_own(parent: Table) -> bool:
+        return parent is not table and not parent.is_lookup and table.count < SAMPLED_ROWS * parent.count
+
+    def rank(link: Link) -> tuple[bool, int]:
+        return find_stem(link.parent) in table.name.lower(), link.parent.count
+
+    candidates = [link for link in links if link.child is table and may_own(link.parent)]
+    return max(candidates, key=rank, default=None)
 
 
 def _add_rows(table: Table, rows: Iterable[Row]) -> None:
@@ -161,11 +181,10 @@ def _draw_rows(source: sqlite3.Connection, table: Table, count: int, rng: random
 def _find_matches(source: sqlite3.Connection, table: Table, query: str) -> list[Row]:
     """Return the rows that match most of the query's literals, in the columns that the query names."""
     columns = [quote_name(name) for name in table.columns if name.lower() in query.lower()]
-    conditions = [
-        f"(({column} {'=' if literal[0].isdigit() else 'LIKE'} {literal}) IS 1)"
-        for literal in list_literals(query)
-        for column in columns
-    ]
+    conditions = []
+    for literal in list_literals(query):
+        operator = "=" if literal[0].isdigit() else "LIKE"
+        conditions += [f"(({column} {operator} {literal}) IS 1)" for column in columns]
     if not conditions or table.name.lower() not in query.lower():
         return []
     score = " + ".join(conditions[:100])
@@ -185,7 +204,10 @@ def _look_up(
     names = ", ".join(quote_name(table.columns[at]) for at in columns)
     placeholders = f"({', '.join('?' * len(columns))})"
     batch_size = _VALUES_PER_LOOKUP // len(columns)
-    for batch in (keys[at : at + batch_size] for at in range(0, len(keys), batch_size)):
-        query = f"{table.select()} WHERE ({names}) IN (SELECT * FROM (VALUES {', '.join([placeholders] * len(batch))}))"
-        query += f" GROUP BY {names}" * one_each + f" LIMIT {WHOLE_ROWS}"
+    grouping = f" GROUP BY {names}" if one_each else ""
+
+    for start in range(0, len(keys), batch_size):
+        batch = keys[start : start + batch_size]
+        values = ", ".join([placeholders] * len(batch))
+        query = f"{table.select()} WHERE ({names}) IN (SELECT * FROM (VALUES {values})){grouping} LIMIT {WHOLE_ROWS}"
         yield from source.execute(query, [value for key in batch for value in key])

@@ -47,10 +47,13 @@ def _find_totals(link: Link) -> Iterator[tuple[int, tuple[int, ...]]]:
     families.sort(key=lambda family: len(family[1]))
 
     def adds_up(total: int, factors: Sequence[int]) -> bool:
-        return all(
-            abs(_multiply(parent, [total]) - sum(_multiply(child, factors) for child in children)) < 0.01
-            for parent, children in families
-        )
+        for parent, children in families:
+            stored = _multiply(parent, [total])
+            computed = sum(_multiply(child, factors) for child in children)
+            is_close = abs(stored - computed) < 0.01
+            if not is_close:
+                return False
+        return True
 
     # The product of no columns is 1, which counts the children.
     numbers = link.child.list_number_columns()[:20]
@@ -87,7 +90,7 @@ def _find_code_columns(table: Table) -> Iterator[int]:
             yield label
 
 
-def swap_values(tables: Sequence[Table], kinds: Collection[str], chance: random.Random) -> Copy:
+def swap_values(tables: Sequence[Table], kinds: Collection[str], rng: random.Random) -> Copy:
     """Permute the values of these kinds among those that occur in exactly the same columns, in all tables at once.
 
     Equal values stay equal, so keys, joins and dependencies hold, and no new ties arise. Equal numbers count as one
@@ -95,7 +98,10 @@ def swap_values(tables: Sequence[Table], kinds: Collection[str], chance: random.
     their labels are not changed.
     """
     coded = {(table, column) for table in tables for column in _find_code_columns(table)}
-    labels = {value for table in tables if table.is_lookup for row in table.rows for value in row}
+    labels: set[Any] = set()
+    for table in tables:
+        if table.is_lookup:
+            labels.update(*table.rows)
     labels |= {row[column] for table, column in coded for row in table.rows}
 
     def identify(table: Table, column: int, value: Any) -> _Identity | None:
@@ -111,7 +117,7 @@ def swap_values(tables: Sequence[Table], kinds: Collection[str], chance: random.
     # Each value becomes the one before it in its shuffled group, so none stays unless it is alone.
     swapped: dict[_Identity | None, Any] = {}
     for group in _group_by_places(tables, identify):
-        chance.shuffle(group)
+        rng.shuffle(group)
         for at, identity in enumerate(group):
             _, previous_value = group[at - 1]
             swapped[identity] = previous_value
@@ -156,7 +162,7 @@ def shift_dates(tables: Copy) -> Copy:
 
 
 def delete_rows(
-    tables: Sequence[Table], links: Sequence[Link], totalled: Collection[Link], chance: random.Random
+    tables: Sequence[Table], links: Sequence[Link], totalled: Collection[Link], rng: random.Random
 ) -> Iterator[Copy]:
     """Yield copies with rows deleted: PARTS that lose up to half of each table, and two that lose up to 90%.
 
@@ -166,7 +172,7 @@ def delete_rows(
     """
     effects = _find_effects(links, totalled)
     pair_tables = _find_tables_of_pairs(links)
-    shuffled = {table: chance.sample(table.rows, len(table.rows)) for table in tables if table not in pair_tables}
+    shuffled = {table: rng.sample(table.rows, len(table.rows)) for table in tables if table not in pair_tables}
 
     def make_copy(part: slice, share: float) -> Copy:
         # Interleave the tables in proportion to their sizes, so that one table's cascades do not use up all quotas.
@@ -178,7 +184,7 @@ def delete_rows(
         deletion = _Deletion(effects, share)
         for _, table, row in turns:
             deletion.try_to_delete(table, row)
-        return {table: [row for row in table.rows if (table, row) not in deletion.gone] for table in tables}
+        return {table: deletion.list_remaining(table) for table in tables}
 
     for first in range(PARTS):
         yield make_copy(slice(first, None, PARTS), share=0.5)
@@ -223,6 +229,9 @@ class _Deletion:
         self.gone: set[_Entry] = set()
         self._counts: Counter[object] = Counter()
         self._refusals: Counter[Table] = Counter()
+
+    def list_remaining(self, table: Table) -> list[Row]:
+        return [row for row in table.rows if (table, row) not in self.gone]
 
     def try_to_delete(self, table: Table, row: Row) -> None:
         """Delete the row and its cascade, or nothing if some table would lose more than its share."""

@@ -20,6 +20,7 @@ MAX_CODES = 300
 """A table with more rows is not a lookup table."""
 _HEAD_ROWS = 1000
 _ROWID = "_rowid_"
+_FOREIGN_KEY_NAME = re.compile(r"(?i:_id|_by)$|[a-z]I[dD]$")
 _ID_NAME = re.compile(r"(?i)id$|(?:^|[_ ])(?:no|key|code)$")
 
 
@@ -51,7 +52,14 @@ class Table:
     def list_number_columns(self) -> list[int]:
         """List the columns that hold numbers and are not fixed."""
         free = (at for at in range(len(self.columns)) if at not in self.fixed_columns)
-        return [at for at in free if any(isinstance(row[at], int | float) for row in self.rows[:_HEAD_ROWS])]
+        return [at for at in free if self._holds_numbers(at)]
+
+    def _holds_numbers(self, column: int) -> bool:
+        return any(isinstance(row[column], int | float) for row in self.rows[:_HEAD_ROWS])
+
+    def collect_values(self, column: int) -> set[Any]:
+        """Return the distinct values of a column, without NULL."""
+        return {row[column] for row in self.rows} - {None}
 
 
 @dataclass(frozen=True)
@@ -130,9 +138,8 @@ def _read_declared_links(source: sqlite3.Connection, tables: Sequence[Table]) ->
                 parent = by_name[target.lower()]
                 parent_columns = [parent.find_column(to) for _, to in pairs if to] or parent.primary_key
                 if len(parent_columns) == len(pairs):
-                    yield Link(
-                        child, tuple(child.find_column(name) for name, _ in pairs), parent, tuple(parent_columns)
-                    )
+                    child_columns = tuple(child.find_column(name) for name, _ in pairs)
+                    yield Link(child, child_columns, parent, tuple(parent_columns))
 
 
 def find_stem(table: Table) -> str:
@@ -146,7 +153,10 @@ def _infer_links(tables: Sequence[Table], declared: Sequence[Link]) -> list[Link
     A column refers to a unique column of another table if it is named after that id, or holds only texts of it.
     """
     known = {(link.child, column) for link in declared for column in link.child_columns}
-    values = {table: [{row[at] for row in table.rows} - {None} for at in range(len(table.columns))] for table in tables}
+    values = {}
+    for table in tables:
+        values[table] = [table.collect_values(at) for at in range(len(table.columns))]
+
     links = []
     for parent, child in permutations(tables, 2):
         for target, texts in enumerate(values[parent]):
@@ -157,8 +167,12 @@ def _infer_links(tables: Sequence[Table], declared: Sequence[Link]) -> list[Link
             id_name = rf"{re.escape(find_stem(parent))}[iesy]*_?id" if key == "id" else re.escape(key)
             is_text = len(texts) == parent.count and all(isinstance(text, str) for text in texts)
             for column, name in enumerate(child.columns):
-                has_its_texts = is_text and values[child][column] and values[child][column] <= texts
-                if (child, column) not in known and (has_its_texts or (is_id and re.fullmatch(id_name, name.lower()))):
+                if (child, column) in known:
+                    continue
+                child_values = values[child][column]
+                has_its_texts = is_text and child_values and child_values <= texts
+                is_named_after_id = is_id and re.fullmatch(id_name, name.lower())
+                if has_its_texts or is_named_after_id:
                     links.append(Link(child, (column,), parent, (target,)))
     return links
 
@@ -170,28 +184,50 @@ def _guess_links(tables: Sequence[Table], links: Sequence[Link]) -> list[Link]:
     A wrong guess is harmless: it only makes more rows be deleted together.
     """
     known = {(link.child, column) for link in links for column in link.child_columns}
-    guessed = []
-    ids = {table: {row[table.primary_key[0]] for row in table.rows} for table in tables if len(table.primary_key) == 1}
+    ids = {table: table.collect_values(table.primary_key[0]) for table in tables if len(table.primary_key) == 1}
 
+    guessed: list[Link] = []
     for child in tables:
-        for at, name in enumerate(child.columns):
-            if re.search(r"(?i:_id|_by)$|[a-z]I[dD]$", name) and (child, at) not in known and child.primary_key != [at]:
-                used = {row[at] for row in child.rows} - {None}
-                parents = sorted((table for table in ids if used and used <= ids[table]), key=lambda table: table.count)
-                guessed += [
-                    Link(child, (at,), table, (*table.primary_key,)) for table in parents[:2] if table is not child
-                ]
+        for column, name in enumerate(child.columns):
+            is_unlinked = (child, column) not in known and child.primary_key != [column]
+            if is_unlinked and _FOREIGN_KEY_NAME.search(name):
+                guessed += _link_by_values(child, column, ids)
 
         if child.definition.upper().startswith("CREATE VIRTUAL") and child.has_rowid:
-            twins = (table for table in ids if table.count == child.count and {*child.columns} <= {*table.columns})
-            guessed += [Link(child, (len(child.columns) - 1,), table, (len(table.columns) - 1,)) for table in twins]
+            guessed += _link_full_text_index(child, list(ids))
     return guessed
+
+
+def _link_by_values(child: Table, column: int, ids: dict[Table, set[Any]]) -> Iterator[Link]:
+    """Link a column to the two smallest tables whose ids include all its values."""
+    used = child.collect_values(column)
+    if not used:
+        return
+
+    parents = [table for table in ids if used <= ids[table]]
+    parents.sort(key=lambda table: table.count)
+    for parent in parents[:2]:
+        if parent is not child:
+            yield Link(child, (column,), parent, tuple(parent.primary_key))
+
+
+def _link_full_text_index(index: Table, tables: Sequence[Table]) -> Iterator[Link]:
+    """Link an index by rowid, the last column, to the tables that have its columns and as many rows."""
+    for table in tables:
+        if table.count == index.count and set(index.columns) <= set(table.columns):
+            yield Link(index, (len(index.columns) - 1,), table, (len(table.columns) - 1,))
 
 
 def _refers_to_codes(link: Link) -> bool:
     """Whether the parent has two of three signs of a lookup table: only labels, few rows, and many uses of each."""
     table = link.parent
     width = len(table.columns) - table.has_rowid
-    signs = (width <= 4 and not table.list_number_columns(), table.count <= 20, link.child.count >= 5 * table.count)
     has_text_codes = all(isinstance(row[link.parent_columns[0]], str) for row in table.rows)
-    return table.count <= MAX_CODES and (width <= 8 or has_text_codes) and sum(signs) >= 2
+    is_too_wide = width > 8 and not has_text_codes
+    if table.count > MAX_CODES or is_too_wide:
+        return False
+
+    has_only_labels = width <= 4 and not table.list_number_columns()
+    has_few_rows = table.count <= 20
+    has_many_uses = link.child.count >= 5 * table.count
+    return sum([has_only_labels, has_few_rows, has_many_uses]) >= 2

@@ -30,10 +30,12 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     has_test_file = kind == "go_test"
     code = task.complete_answer(raw, code)
     checks = find_test_names(tests)
-    names = ("sol.go", "sol_test.go") if has_test_file else None
-    one_name = "sol_test.go" if kind == "append_go_test" else None
+    file_names = ("sol.go", "sol_test.go") if has_test_file else None
+    joined_name = "sol_test.go" if kind == "append_go_test" else None
     if not code.strip() or task.as_it_stands:
-        return Parts(code, _in_package(tests, code, task) if has_test_file else tests, checks, names, one_name)
+        if has_test_file:
+            tests = _in_package(tests, code, task)
+        return Parts(code, tests, checks, file_names, joined_name)
 
     open_prompt = task.find_open_prompt()
     code = task.add_needed(code)
@@ -41,16 +43,15 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     if test_imports:  # they move to the top, because Go allows no import after a function
         tests = _cut(tests, _find_headers(task.mask(tests)))
 
-    mask = task.mask(code)
     package = _package(code, task)
-    declarations = task.items(mask)
     if has_test_file:
-        declared = _package(tests, task) or package or "main"
-        package = declared if not declared.endswith("_test") or package == declared else declared.removesuffix("_test")
-    package = package or (_package(open_prompt.code, task) if open_prompt else "") or "main"
+        package = _match_test_package(package, _package(tests, task))
+    if not package and open_prompt:
+        package = _package(open_prompt.code, task)
 
     # Drop the answer's own main and tests, then choose the imports for the code that remains.
-    dropped = [item for item in declarations if tests and _is_own_test(item)]
+    mask = task.mask(code)
+    dropped = [item for item in task.items(mask) if tests and _is_own_test(item)]
     headers = _find_headers(mask)
     body = _cut(code, [*headers, *dropped])
     original_mask = _cut(mask, headers)
@@ -66,22 +67,43 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
         if name not in kept and _uses(final_mask, name):
             kept[name] = spec
     if not has_test_file:
-        tests_mask = task.mask(tests)
-        for path in _STANDARD:
-            name = path.rpartition("/")[2]
-            if name not in kept and _uses(tests_mask, name) and not _declares(tests_mask, name):
-                kept[name] = f'"{path}"'
+        kept |= _find_implied_imports(task.mask(tests), imported=kept)
 
-    lines = "".join(f"\t{spec}\n" for spec in sorted(kept.values(), key=lambda s: s.split('"')[1]))
-    head = f"package {package}\n\n" + (f"import (\n{lines})\n\n" if lines else "")
-    return Parts(head + body.lstrip("\n"), tests, checks, names, one_name)
+    header = _write_header(package or "main", kept)
+    return Parts(header + body.lstrip("\n"), tests, checks, file_names, joined_name)
+
+
+def _match_test_package(answer_package: str, test_package: str) -> str:
+    """Return the package in which a separate test file finds the answer."""
+    declared = test_package or answer_package or "main"
+    return declared if declared == answer_package else declared.removesuffix("_test")
+
+
+def _find_implied_imports(tests_mask: str, imported: dict[str, str]) -> dict[str, str]:
+    """Return name → import spec of the standard packages that appended tests use without importing them."""
+    imports = {}
+    for path in _STANDARD:
+        name = path.rpartition("/")[2]
+        if name not in imported and _uses(tests_mask, name) and not _declares(tests_mask, name):
+            imports[name] = f'"{path}"'
+    return imports
+
+
+def _write_header(package: str, imports: dict[str, str]) -> str:
+    """Return the package clause and the imports, sorted by path."""
+    header = f"package {package}\n\n"
+    if imports:
+        specs = sorted(imports.values(), key=lambda spec: spec.split('"')[1])
+        lines = "".join(f"\t{spec}\n" for spec in specs)
+        header += f"import (\n{lines})\n\n"
+    return header
 
 
 def _in_package(tests: str, code: str, task: Assembly) -> str:
     """Move `tests` into the package of an unmodified answer, unless they are an external `_test` package."""
     answer_package = _package(code, task)
     match = re.search(r"^[ \t]*package\s+(\w+)", task.mask(tests), re.M)
-    if not answer_package or not match or match[1] == answer_package or match[1].endswith("_test"):
+    if not answer_package or not match or match[1].endswith("_test"):
         return tests
     return tests[: match.start(1)] + answer_package + tests[match.end(1) :]
 
@@ -130,9 +152,10 @@ def fit_imports(file: str, answer: str) -> str:
             spec_pattern = r"\s+".join(map(re.escape, spec.split()))
             file = file[: package.end()] + re.sub(spec_pattern, f"_ {spec.split()[-1]}", file[package.end() :], count=1)
 
-    added_imports = "".join(
-        f"; import {spec}" for name, spec in _imports(answer).items() if name not in file_imports and _uses(mask, name)
-    )
+    added_imports = ""
+    for name, spec in _imports(answer).items():
+        if name not in file_imports and _uses(mask, name):
+            added_imports += f"; import {spec}"
     return file[: package.end()] + added_imports + file[package.end() :]
 
 
@@ -146,6 +169,11 @@ def _declares(mask: str, name: str) -> bool:
 
 def find_test_names(tests: str) -> tuple[str, ...]:
     """Return the test functions that `go test` will run."""
-    declarations = find_declarations(mask_literals(tests, "go"), "go")
-    names = ((find_function_name(item, "go") or "") for item in declarations if _TEST_ARGUMENT.search(item.head))
-    return tuple(name for name in names if re.match(r"Test(?![a-z])", name) and name != "TestMain")
+    names = []
+    for item in find_declarations(mask_literals(tests, "go"), "go"):
+        if not _TEST_ARGUMENT.search(item.head):
+            continue
+        name = find_function_name(item, "go") or ""
+        if re.match(r"Test(?![a-z])", name) and name != "TestMain":
+            names.append(name)
+    return tuple(names)

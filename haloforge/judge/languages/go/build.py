@@ -13,7 +13,8 @@ from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import mask_literals
 from haloforge.judge.languages.go import harness, project
 from haloforge.judge.languages.go.compiler import find_toolchain
-from haloforge.judge.languages.go.harness import ONLY_STANDARD, list_imports, read_package_name
+from haloforge.judge.languages.go.harness import ONLY_STANDARD
+from haloforge.judge.languages.go.source import list_imports, read_package_name
 from haloforge.judge.verifiers.builds import Build, Dependency, Language, Unit, find_begun_code
 from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret
 
@@ -40,10 +41,13 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
 
 def list_dependencies(task: Task) -> Iterator[Dependency]:
     """Yield the non-standard packages that the tests need. Their paths start with a host name, which has a dot."""
-    prompt_imports = {
-        path for path in list_imports(find_begun_code(task, "go")) if f"{path.rpartition('/')[2]}." in task.tests
-    }
-    non_standard = sorted(path for path in list_imports(task.tests) | prompt_imports if "." in path.partition("/")[0])
+    imports = list_imports(task.tests)
+    for path in list_imports(find_begun_code(task, "go")):
+        package = path.rpartition("/")[2]
+        if f"{package}." in task.tests:
+            imports.add(path)
+
+    non_standard = sorted(path for path in imports if "." in path.partition("/")[0])
     imports_answer = task.tests_kind == "go_test" and read_package_name(task.tests).endswith("_test")
     if len(non_standard) > imports_answer:  # an external test package may import one path: the answer's
         yield Dependency(" or ".join(non_standard), ONLY_STANDARD)

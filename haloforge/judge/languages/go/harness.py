@@ -16,21 +16,22 @@ from dataclasses import dataclass
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import (
     find_declarations,
-    find_function_name,
     find_identifiers,
     mask_literals,
-    replace_spans,
 )
 from haloforge.judge.languages.go.compiler import LINK_CONFIG, find_toolchain
+from haloforge.judge.languages.go.source import (
+    Example,
+    check_tests,
+    find_examples,
+    list_imports,
+    read_package_name,
+    rename_identifiers,
+)
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
-_TEST_ARGUMENT = re.compile(r"\(\s*\w*\s*\*\s*testing\s*\.\s*([TMF])\s*,?\s*\)")
 ONLY_STANDARD = "write the tests without it, or make tasks of a project that has it: haloforge data mine"
-_IMPORT = re.compile(r"[\"`]([^\"`\n]+)[\"`]")
-_COMMENT_OR_LITERAL = re.compile(r"//[^\n]*|/\*.*?\*/|`[^`]*`|\"(?:\\.|[^\"\\\n])*\"|'(?:\\.|[^'\\\n])+'", re.S)
-"""A comment or a literal. Literals are matched so that a `//` inside one is not taken for a comment."""
 _MAIN = re.compile(r"func\s+main\s*\(\s*\)\s*$")
-_OUTPUT = re.compile(r"\s*(unordered )?output: *\n?", re.I)
 _NAME_CHECKS = {
     "true": "const _ bool = true\nvar _ = map[bool]int{true: 0, 0 != 0: 0}",
     "false": "const _ bool = false\nvar _ = map[bool]int{false: 0, 0 == 0: 0}",
@@ -52,13 +53,6 @@ _NAME_CHECKS = {
 }
 """Predeclared name → declarations that compile only if that name has its built-in meaning."""
 _CHECK_IMPORTS = {"strconv": "strconv", "math": "math", "utf8": "unicode/utf8"}
-
-
-@dataclass(frozen=True, slots=True)
-class Example:
-    name: str
-    output: str
-    unordered: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,68 +128,6 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     return drive_packages(files, packages, secret, program.checks)
 
 
-def check_tests(tests: str) -> str:
-    """Return the name of the tests' TestMain, or "" if they have none.
-
-    Raises:
-        UnsupportedTests: they have a fuzz target, which `go test` would run and the harness cannot.
-    """
-    mask = mask_literals(tests, "go")
-    test_main = ""
-    for item in find_declarations(mask, "go"):
-        name = find_function_name(item, "go") or ""
-        argument = _TEST_ARGUMENT.search(item.head)
-        if name == "TestMain" and argument and argument[1] == "M":
-            test_main = name
-        elif name.startswith("Fuzz") and argument and argument[1] == "F":
-            raise UnsupportedTests(f"the tests have a fuzz target, {name}, which cannot be run")
-    return test_main
-
-
-def find_examples(tests: str) -> tuple[Example, ...]:
-    """Return the Example functions whose last comment states their expected output."""
-    examples = []
-    for item in find_declarations(mask_literals(tests, "go"), "go"):
-        name = find_function_name(item, "go") or ""
-        if re.match(r"Example(?![a-z])", name) and re.search(r"\(\s*\)$", item.head) and item.head.startswith("func "):
-            text = _last_comment(tests[item.brace : item.end])
-            marker = _OUTPUT.match(text)
-            if marker:
-                examples.append(Example(name, text[marker.end() :], bool(marker[1])))
-    return tuple(examples)
-
-
-def _last_comment(body: str) -> str:
-    """Return the last comment's text as Go parses it: adjacent comments are joined, except one that follows code."""
-    group: list[str] = []
-    end = 0
-    max_newlines = 1
-    for token in _COMMENT_OR_LITERAL.finditer(body):
-        if token[0][:2] in ("//", "/*"):
-            between = body[end : token.start()]
-            if between.strip() or between.count("\n") > max_newlines:
-                group = []
-                max_newlines = 0 if body[: token.start()].rpartition("\n")[2].strip() else 1
-            is_line_comment = token[0].startswith("//")
-            group += [re.sub(r"^ ", "", token[0][2:]).rstrip()] if is_line_comment else token[0][2:-2].split("\n")
-            end = token.end()
-    return "\n".join(group)
-
-
-def read_package_name(code: str) -> str:
-    match = re.search(r"^[ \t]*package\s+(\w+)", mask_literals(code, "go"), re.M)
-    return match[1] if match else "main"
-
-
-def list_imports(code: str) -> set[str]:
-    mask = mask_literals(code, "go")
-    paths: set[str] = set()
-    for item in find_declarations(mask, "go"):
-        if re.match(r"import\b", item.head):
-            paths |= set(_IMPORT.findall(re.sub(r"//[^\n]*|/\*.*?\*/", "", code[item.start : item.end], flags=re.S)))
-    return paths
-
-
 def find_exposed_names(tests: str, code: str, secret: HarnessSecret) -> dict[str, str]:
     """Map the tests' package-level variables that the answer mentions to secret names. Assumes gofmt's layout.
 
@@ -212,14 +144,6 @@ def find_exposed_names(tests: str, code: str, secret: HarnessSecret) -> dict[str
     return {name: secret.name.upper() + name for name in renamable if re.search(rf"\b{name}\b", code)}
 
 
-def rename_identifiers(code: str, names: Mapping[str, str]) -> str:
-    """Rename identifiers in `code`, leaving comments and literals alone."""
-    if not names:
-        return code
-    uses = re.finditer(rf"(?<![\w.])(?:{'|'.join(map(re.escape, names))})\b", mask_literals(code, "go"))
-    return replace_spans(code, ((*use.span(), names[use[0]]) for use in uses))
-
-
 def build_guard(package: str, used: Iterable[str], taken: Iterable[str], secret: HarnessSecret) -> str:
     """Return a file that compiles only if the answer has not redefined names that the tests rely on.
 
@@ -227,12 +151,15 @@ def build_guard(package: str, used: Iterable[str], taken: Iterable[str], secret:
         used: the identifiers in the tests.
         taken: the tests' original names. Each gets a dummy function, so an answer that declares it does not compile.
     """
-    checks = "\n".join(_NAME_CHECKS[name] for name in sorted(set(used) & set(_NAME_CHECKS))).replace(
-        "NAME", secret.name
-    )
-    imports = "".join(
-        f'import {secret.name}{n} "{p}"\n' for n, p in _CHECK_IMPORTS.items() if f"{secret.name}{n}." in checks
-    )
+    predeclared = sorted(_NAME_CHECKS.keys() & used)
+    checks = "\n".join(_NAME_CHECKS[name] for name in predeclared).replace("NAME", secret.name)
+
+    imports = ""
+    for name, path in _CHECK_IMPORTS.items():
+        alias = secret.name + name
+        if f"{alias}." in checks:
+            imports += f'import {alias} "{path}"\n'
+
     dummies = "".join(f"func {name}() {{}}\n" for name in sorted(taken))
     return f"package {package}\n\n{imports}\n{checks}\n{dummies}"
 
@@ -250,8 +177,12 @@ def drive_packages(
     if has_test_main and len(tested) > 1:
         raise UnsupportedTests("the tests have a TestMain, which is only supported with a single package")
 
-    calls = [f"tests{number}.{test}" for number, package in enumerate(tested) for test in package.tests]
-    folders = [package.folder for package in tested for _ in package.tests]
+    calls = []
+    folders = []
+    for number, package in enumerate(tested):
+        for test in package.tests:
+            calls.append(f"tests{number}.{test}")
+            folders.append(package.folder)
     test_rows = [
         f'\t\t{{"{name}", run({number}, "{folder}", {call})}},\n'
         for number, (name, folder, call) in enumerate(zip(names, folders, calls, strict=True))
@@ -288,8 +219,11 @@ def drive_packages(
 
 def _quote(text: str) -> str:
     """Return `text` as a Go string literal."""
-    characters = (chr(b) if 32 <= b < 127 and b not in b'"\\' else f"\\x{b:02x}" for b in text.encode())
-    return f'"{"".join(characters)}"'
+    escaped = ""
+    for byte in text.encode():
+        is_plain = 32 <= byte < 127 and byte not in b'"\\'
+        escaped += chr(byte) if is_plain else f"\\x{byte:02x}"
+    return f'"{escaped}"'
 
 
 def _drive_main(program: Program, secret: HarnessSecret) -> HarnessProgram:
@@ -309,9 +243,9 @@ def _drive_main(program: Program, secret: HarnessSecret) -> HarnessProgram:
         f"{secret.name}_test.go": build_guard(package_name, find_identifiers(mask), ("main",), secret),
     }
     substitutions = {"IMPORTS": '\t"syscall"\n\ttests "answer"\n'}
-    return _assemble_with_harness(
-        files, [Package("answer", (*files,))], f"\ttests.{name}()\n\tanswer(1)\n", substitutions, 1, secret
-    )
+    packages = [Package("answer", tuple(files))]
+    body = f"\ttests.{name}()\n\tanswer(1)\n"
+    return _assemble_with_harness(files, packages, body, substitutions, total=1, secret=secret)
 
 
 def _assemble_with_harness(

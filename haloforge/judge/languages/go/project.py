@@ -17,13 +17,10 @@ from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals
 from haloforge.judge.languages.go.assemble import find_test_names
 from haloforge.judge.languages.go.compiler import find_toolchain
-from haloforge.judge.languages.go.harness import (
-    Package,
-    build_guard,
+from haloforge.judge.languages.go.harness import Package, build_guard, drive_packages, find_exposed_names
+from haloforge.judge.languages.go.source import (
     check_tests,
-    drive_packages,
     find_examples,
-    find_exposed_names,
     list_imports,
     read_package_name,
     rename_identifiers,

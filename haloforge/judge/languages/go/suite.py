@@ -16,6 +16,7 @@ from haloforge.judge.verifiers.projects.workspace_server import HOME
 _NOT_FETCHED = re.compile(r"GOPROXY=off|missing go.sum entry|cannot find module|no required module|read-only file")
 _ERROR = re.compile(r"^(\S+\.go):(\d+)(?::\d+)?: (.*)", re.M)
 _NOISE_LINE = re.compile(r"\s*(?:=== |--- |FAIL$|exit status|Error Trace:|Test:|\[signal )")
+_IGNORED_PATH = re.compile(r"(?:^|/)(?:[._]|testdata/)")
 _COMPILER_FLAGS = "-gcflags=-e -dwarf=false"
 _DECLARATION = re.compile(
     r"^(?:var|const|type) \((.*?)^\)|^(?:var|const|type|func(?: \(.*?\))?) ([\w, ]+)", re.M | re.S
@@ -50,8 +51,13 @@ class GoSuite(CompiledSuite):
         """Return the packages that have tests, as `./...` finds them."""
         names = [relpath(name, self.part.folder) for name in self.project.files if name.endswith((".go", "go.mod"))]
         nested_modules = tuple(f"{dirname(name)}/" for name in names if basename(name) == "go.mod" and dirname(name))
-        tests = [name for name in names if name.endswith("_test.go") and not name.startswith(nested_modules)]
-        return sorted({dirname(name) or "." for name in tests if not re.search(r"(?:^|/)(?:[._]|testdata/)", name)})
+
+        packages = set()
+        for name in names:
+            is_ignored = name.startswith(nested_modules) or _IGNORED_PATH.search(name)
+            if self.has_tests(name) and not is_ignored:
+                packages.add(dirname(name) or ".")
+        return sorted(packages)
 
     def has_tests(self, path: str) -> bool:
         return path.endswith("_test.go")
@@ -78,9 +84,11 @@ class GoSuite(CompiledSuite):
         tests = "\n".join(
             self.project.files[path][1].decode(errors="replace") for path in self.list_target_files(target)
         )
-        test_names = find_identifiers(" ".join(map(" ".join, _DECLARATION.findall(mask_literals(tests, "go")))))
+        declarations = _DECLARATION.findall(mask_literals(tests, "go"))
+        test_names = find_identifiers(" ".join(f"{group} {single}" for group, single in declarations))
         original_names = find_identifiers(mask_literals(self.project.read_source(edit.path), "go"))
-        if not (find_identifiers(mask_literals(function, "go")) - original_names) & test_names:
+        new_names = find_identifiers(mask_literals(function, "go")) - original_names
+        if new_names.isdisjoint(test_names):
             return False
 
         builder = self.open_builder()
@@ -93,7 +101,8 @@ class GoSuite(CompiledSuite):
     def scan_reaches(self, path: str, text: str) -> Iterator[str]:
         if re.search(r"\bos\.Args\b", mask_literals(text, "go")) or '"test.run"' in text:
             yield READS_NAME
-        manifest = self.project.files.get(normpath(f"{self.part.folder}/go.mod"), (0, b""))[1].decode(errors="replace")
+        _, content = self.project.files.get(normpath(f"{self.part.folder}/go.mod"), (0, b""))
+        manifest = content.decode(errors="replace")
         for module, version in re.findall(r"(?m)^module\s+(\S+?)(/v\d+)?\s", manifest):
             if set(re.findall(rf'"{re.escape(module)}(/v\d+)?["/]', text)) - {version}:
                 yield USES_COPY
@@ -117,9 +126,8 @@ class GoSuite(CompiledSuite):
             return r.PASSED, ""
         if f"--- SKIP: {name} (" in output:
             return SKIPPED, ""
-        lines = [
-            " ".join(line.split())
-            for line in output.partition("\ngoroutine ")[0].split("\n")
-            if not _NOISE_LINE.match(line)
-        ]
-        return r.TESTS_FAILED, re.sub(r"\b0x[0-9a-f]{6,}\b", "0x...", "\n".join(filter(None, lines)))
+
+        before_stack_trace = output.partition("\ngoroutine ")[0]
+        lines = [" ".join(line.split()) for line in before_stack_trace.split("\n") if not _NOISE_LINE.match(line)]
+        message = "\n".join(filter(None, lines))
+        return r.TESTS_FAILED, re.sub(r"\b0x[0-9a-f]{6,}\b", "0x...", message)

@@ -9,7 +9,9 @@ import sys
 from haloforge.judge.languages import TOOLS
 
 if __name__ == "__main__":
-    absent = [
-        tool for _, tool in TOOLS.values() if not (any(map(os.path.exists, tool.files)) or shutil.which(tool.name))
-    ]
-    print(*dict.fromkeys(package for tool in absent for package in getattr(tool, sys.argv[1]).split()))
+    packages: list[str] = []
+    for _, tool in TOOLS.values():
+        is_installed = any(map(os.path.exists, tool.files)) or shutil.which(tool.name)
+        if not is_installed:
+            packages += getattr(tool, sys.argv[1]).split()
+    print(*dict.fromkeys(packages))

@@ -69,12 +69,10 @@ def modules(names: Iterable[str]) -> tuple[str, ...]:
         if name.isidentifier() and importlib.util.find_spec(name):
             import_names.append(name)
             continue
-        entries = [os.path.basename(path) for path in sorted(_paths(_distribution(name, "")))]
-        import_names += [
-            entry
-            for entry in (entry.removesuffix(".py") for entry in entries)
-            if entry.isidentifier() and entry[0] != "_"
-        ]
+        for path in sorted(_paths(_distribution(name, required_by=""))):
+            module = os.path.basename(path).removesuffix(".py")
+            if module.isidentifier() and not module.startswith("_"):
+                import_names.append(module)
     return tuple(dict.fromkeys(import_names))
 
 
@@ -94,15 +92,15 @@ def _distribution(name: str, required_by: str) -> importlib.metadata.Distributio
 
 def _paths(distribution: importlib.metadata.Distribution) -> set[str]:
     """Return a distribution's top-level entries in site-packages, without scripts, .pth files and caches."""
-    entries = {file.parts[0] for file in distribution.files or () if file.parts[0] not in ("..", "__pycache__")}
-    modules = {
-        entry
-        for entry in entries
-        if not entry.endswith((".pth", ".dist-info", ".egg-info")) and "__editable__" not in entry
-    }
-    if not modules:
+    entries = {file.parts[0] for file in distribution.files or ()} - {"..", "__pycache__"}
+    entries = {entry for entry in entries if not entry.endswith(".pth")}
+    if not any(map(_holds_code, entries)):
         return set()
-    return {os.path.realpath(str(distribution.locate_file(entry))) for entry in entries if not entry.endswith(".pth")}
+    return {os.path.realpath(str(distribution.locate_file(entry))) for entry in entries}
+
+
+def _holds_code(entry: str) -> bool:
+    return not entry.endswith((".dist-info", ".egg-info")) and "__editable__" not in entry
 
 
 def _requirements(distribution: importlib.metadata.Distribution) -> list[str]:

@@ -16,7 +16,7 @@ VIOLATION = "violation"
 SPARE_ADDRESS_SPACE = 64 * MIB
 """Address space for code, libraries and stacks. A process may reserve twice its memory limit plus this, since reserved
 memory is not necessarily used. The memory limit itself is enforced on resident memory."""
-FEWEST_FILES = 32
+MIN_FILES = 32
 """The sandbox's own process 1 needs a few descriptors under the same limit."""
 
 
@@ -63,7 +63,7 @@ def list_rlimits(limits: Limits, helpers: int) -> list[tuple[int, int]]:
     return [
         (resource.RLIMIT_CPU, int(limits.cpu_s) + 2),
         (resource.RLIMIT_FSIZE, limits.output_bytes),
-        (resource.RLIMIT_NOFILE, max(limits.open_files, FEWEST_FILES)),
+        (resource.RLIMIT_NOFILE, max(limits.open_files, MIN_FILES)),
         (resource.RLIMIT_STACK, limits.stack_bytes),
         (resource.RLIMIT_NPROC, limits.processes + helpers),
         (resource.RLIMIT_AS, address_space),

@@ -18,7 +18,7 @@ HOST_FOLDERS = ("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32")
 HOST_FILES = ("/etc/alternatives", "/etc/ld.so.cache", "/etc/ld.so.conf", "/etc/ld.so.conf.d", "/etc/mono")
 DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom")
 _LINKS = (("/proc/self/fd", "/dev/fd"), ("fd/0", "/dev/stdin"), ("fd/1", "/dev/stdout"), ("fd/2", "/dev/stderr"))
-MOST_CORES = 4
+MAX_CORES = 4
 """The most cores to report, so that programs with a thread per core stay within the sandbox's limits."""
 _SIOCSIFFLAGS = 0x8914
 _IFF_UP = 1
@@ -37,7 +37,8 @@ def list_visible_paths(more: tuple[str, ...]) -> list[str]:
         os.stat(path)
     paths = {path for path in (*HOST_FOLDERS, *HOST_FILES) if os.path.exists(path) and not os.path.islink(path)}
     paths.update(more)
-    return sorted(path for path in paths if not any(path.startswith(other + "/") for other in paths))
+    folder_prefixes = tuple(f"{path}/" for path in paths)
+    return sorted(path for path in paths if not path.startswith(folder_prefixes))
 
 
 def enter_namespaces(root: bool) -> None:
@@ -115,7 +116,7 @@ def build_root(more: tuple[str, ...], root: bool, localhost: bool) -> None:
 
 def count_cores() -> int:
     """Return the number of cores that is reported to programs."""
-    return min(MOST_CORES, len(os.sched_getaffinity(0)))
+    return min(MAX_CORES, len(os.sched_getaffinity(0)))
 
 
 def _core_files() -> dict[str, str]:

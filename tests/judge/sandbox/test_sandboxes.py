@@ -144,7 +144,7 @@ def test_a_file_is_seen_that_is_named_beside_the_folder_it_lies_in(level):
 def test_programs_are_told_of_few_cores_however_many_there_are(monkeypatch):
     """Of one, here: the machine may have no more than the usual number."""
     boot = zygotes._BOOT.replace(
-        "zygote.main()", "from haloforge.judge.sandbox import roots\nroots.MOST_CORES = 1\nzygote.main()"
+        "zygote.main()", "from haloforge.judge.sandbox import roots\nroots.MAX_CORES = 1\nzygote.main()"
     )
     monkeypatch.setattr(zygotes, "_BOOT", boot)
     sandbox.close()

@@ -141,11 +141,11 @@ class PrecompiledHeaders:
     """One verifier's view of the node's precompiled headers. Threads and processes may share the cache."""
 
     def __init__(
-        self, folder: Path | None = None, *, pays_after: int = MIN_USES, most_bytes: int = MAX_CACHE_BYTES
+        self, folder: Path | None = None, *, pays_after: int = MIN_USES, max_bytes: int = MAX_CACHE_BYTES
     ) -> None:
         self.folder = Path(os.path.normpath(folder or find_sandbox_cache() / "precompiled"))
         self.pays_after = pays_after
-        self.most_bytes = most_bytes
+        self.max_bytes = max_bytes
         self._known: dict[Preamble, _KnownPreamble] = {}
         self._off = self.folder.is_relative_to("/dev") or self.folder.is_relative_to("/proc")
 
@@ -309,7 +309,7 @@ class PrecompiledHeaders:
         return {"sha256": digest.hexdigest(), "headers": [[path, _file_identity(Path(path))] for path in header_paths]}
 
     def _evict(self, newest: Path) -> None:
-        """Evict the least recently used headers until the cache holds no more than `most_bytes`."""
+        """Evict the least recently used headers until the cache holds no more than `max_bytes`."""
         entries: list[tuple[float, int, Path]] = []
         for folder in self.folder.iterdir():
             try:
@@ -320,7 +320,7 @@ class PrecompiledHeaders:
 
         total = sum(size for _, size, _ in entries)
         for _, size, folder in sorted(entries):
-            if total > self.most_bytes and folder != newest:
+            if total > self.max_bytes and folder != newest:
                 shutil.rmtree(folder, ignore_errors=True)
                 total -= size
 

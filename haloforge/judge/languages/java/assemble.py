@@ -18,22 +18,25 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
     code = task.complete_answer(raw, code, scopes_to_close)
 
     open_prompt = task.find_open_prompt()
-    prompt_imports, class_head = (
-        split_imports(open_prompt.code[: open_prompt.scopes[0] + 1]) if open_prompt else ([], "")
-    )
+    prompt_imports: list[str] = []
+    class_head = ""
+    if open_prompt:
+        class_body_start = open_prompt.scopes[0] + 1
+        prompt_imports, class_head = split_imports(open_prompt.code[:class_body_start])
     tests = "".join(f"{line} " for line in list_needed_imports(prompt_imports, tests)) + tests
 
     if code.strip() and not task.as_it_stands:
         imports, code = split_imports(code)
         if open_prompt and not _has_method(code, open_prompt.name, task):  # a bare method gets the prompt's class
             code = f"{class_head}\n{code.rstrip()}\n}}\n"
-        code = task.add_needed(remove_spans(code, task.find_mains(code)) if scopes_to_close else code)
+        if scopes_to_close:
+            code = remove_spans(code, task.find_mains(code))
+        code = task.add_needed(code)
         if count_open_braces(task.mask(code)) <= 0:
             code = task.leave_open(code, 1) if scopes_to_close else _drop_classes(code, tests)
 
-        kept_imports = [
-            line for line in (*prompt_imports, *imports) if JDK_IMPORT.match(line) or line not in prompt_imports
-        ]
+        kept_imports = [line for line in prompt_imports if JDK_IMPORT.match(line)]
+        kept_imports += [line for line in imports if line not in prompt_imports]
         kept_imports += list_needed_imports(prompt_imports, code)
         code = "".join(f"{line}\n" for line in dict.fromkeys(kept_imports)) + code.strip("\n") + "\n"
     elif scopes_to_close and count_open_braces(task.mask(code)) == 0:

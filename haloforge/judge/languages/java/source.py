@@ -20,6 +20,7 @@ JDK_IMPORT = re.compile(r"import (?:static )?javax?\.")
 _TUPLE_CLASSES = {"Unit", "Pair", "Triplet", "Quartet", "Quintet", "Sextet", "Septet", "Octet", "Ennead", "Decade"}
 _HEADER = re.compile(r"(?:^|(?<=;))[ \t]{0,20}((import|package)\s[\w\s.*]{1,300};)", re.M)
 _MAIN = re.compile(r"\bvoid\s+main\s*\(")
+_PUBLIC = re.compile(r"\bpublic\b")
 
 
 def split_imports(code: str) -> tuple[list[str], str]:
@@ -31,8 +32,11 @@ def split_imports(code: str) -> tuple[list[str], str]:
 
 def list_classes(code: str) -> list[tuple[str, Declaration]]:
     """Return the top-level classes with their names."""
-    items = find_declarations(mask_literals(code, "java"), "java")
-    return [(scope[1], item) for item in items if (scope := find_scope_name(item))]
+    classes = []
+    for item in find_declarations(mask_literals(code, "java"), "java"):
+        if scope := find_scope_name(item):
+            classes.append((scope[1], item))
+    return classes
 
 
 def list_annotations(mask: str) -> set[str]:
@@ -46,7 +50,7 @@ def find_main_class(code: str) -> str:
     with_main = []
     for name, item in list_classes(code):
         if any(_MAIN.search(member.head) for member in find_declarations(mask, "java", item.brace + 1, item.end)):
-            if re.search(r"\bpublic\b", item.head):
+            if _PUBLIC.search(item.head):
                 return name
             with_main.append(name)
     return with_main[0] if with_main else ""
@@ -59,8 +63,10 @@ def fit_any_file(code: str) -> str:
     for item in find_declarations(mask, "java"):
         if re.match(r"package\s", item.head):
             edits.append((item.start, item.end, "\n" * code.count("\n", item.start, item.end)))
-        elif item.brace >= 0 and (public := re.compile(r"\bpublic\b").search(mask, item.start, item.brace)):
-            edits.append((*public.span(), ""))
+        elif item.brace >= 0:
+            public = _PUBLIC.search(mask, item.start, item.brace)
+            if public:
+                edits.append((*public.span(), ""))
     return replace_spans(code, edits)
 
 
@@ -68,9 +74,11 @@ def list_needed_imports(imports: list[str], code: str) -> list[str]:
     """Return the library imports whose classes `code` uses and does not declare."""
     mask = mask_literals(code, "java")
     used = find_identifiers(mask) - set(re.findall(r"\b(?:class|interface|enum|record)\s+(\w+)", mask))
-    return [
-        line
-        for line in imports
-        if not JDK_IMPORT.match(line)
-        and used & (_TUPLE_CLASSES if line == f"import {TUPLES}.*;" else {line.rstrip("; ").rpartition(".")[2]})
-    ]
+    library_imports = [line for line in imports if not JDK_IMPORT.match(line)]
+    return [line for line in library_imports if used & _find_imported_names(line)]
+
+
+def _find_imported_names(line: str) -> set[str]:
+    if line == f"import {TUPLES}.*;":
+        return _TUPLE_CLASSES
+    return {line.rstrip("; ").rpartition(".")[2]}

@@ -33,7 +33,8 @@ def find_jdk_program(name: str) -> str:
 
 def list_settings() -> tuple[str, ...]:
     """Return the configuration folders in /etc that a distribution's JDK links to."""
-    return tuple(sorted(str(path) for name in ("java*", "crypto-policies") for path in Path("/etc").glob(name)))
+    folders = [*Path("/etc").glob("java*"), *Path("/etc").glob("crypto-policies")]
+    return tuple(sorted(map(str, folders)))
 
 
 def list_junit_jars() -> list[str]:
@@ -43,8 +44,13 @@ def list_junit_jars() -> list[str]:
         return []
     # [aou] matches folders for apiguardian, opentest4j and univocity.
     folders = [engine.parent, Path("/usr/share/java"), *Path("/usr/share/java").glob("[aou]*/")]
-    jars = (next(filter(os.path.exists, (f"{folder}/{name}.jar" for folder in folders)), "") for name in _JUNIT_JARS)
-    return list(filter(None, jars))
+    jars = []
+    for name in _JUNIT_JARS:
+        candidates = (f"{folder}/{name}.jar" for folder in folders)
+        jar = next(filter(os.path.exists, candidates), None)
+        if jar:
+            jars.append(jar)
+    return jars
 
 
 def read_jdk_version(path: str) -> str:

@@ -4,7 +4,7 @@
 const fs = require("fs");
 const ts = require(process.argv[2]);
 
-const MOST_ERRORS = 3;
+const MAX_ERRORS = 3;
 const DEFAULTS = {
   target: ts.ScriptTarget.ES2022,
   module: ts.ModuleKind.CommonJS,
@@ -70,7 +70,7 @@ function compile([mode, ...words], read) {
     files.push([fileName.replace(/ts$/, options.module === ts.ModuleKind.CommonJS ? "js" : "mjs"), made.outputText]);
   }
   if (mode === "check" && !errors.length) errors.push(...checkTypes(sources, options));
-  return { error: errors.slice(0, MOST_ERRORS).map(describe).join("\n"), files: errors.length ? [] : files };
+  return { error: errors.slice(0, MAX_ERRORS).map(describe).join("\n"), files: errors.length ? [] : files };
 }
 
 function receive(count) {

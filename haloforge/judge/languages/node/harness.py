@@ -47,19 +47,16 @@ _JEST_SCRIPTS = ("jest.js", "expect.js", "vendor/jest.min.js")
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Return the files of the answer, the tests and the harness, whose settings describe what the tests use."""
-    tests_mask, answer_mask = (mask_literals(text, "javascript") for text in (program.tests, program.code))
-    shared_names = {*_NAME.findall(tests_mask)} & {*_NAME.findall(answer_mask)}
+    tests_mask = mask_literals(program.tests, "javascript")
     packages = list_packages(program.tests)
     is_jest = jest.uses_jest(program.tests)
     is_vitest = is_jest and jest.uses_vitest(program.tests)
-    shared_names -= jest.list_globals(program.tests) if is_jest else set()
 
-    entry_points = {name for name in program.names if len(program.names) == 1 and name[:1].islower()}
     has_runner = "node:test" in program.tests or (not is_jest and bool(_DEFINES_TEST.search(program.tests)))
     calls_assert = _ASSERT_CALL.search(tests_mask) and not _OWN_ASSERT.search(tests_mask) and "chai" not in packages
     settings = {
         "key": str(secret.key),
-        "names": sorted(shared_names - {*_KEYWORDS.split()} - ({*_RESERVED_GLOBALS.split()} - entry_points)),
+        "names": _list_answer_names(program, tests_mask, is_jest),
         "mustAssert": bool(calls_assert) or jest.uses_our_expect(program.tests),
         "usesAssert": bool(re.search(r"(?<!console\.)\bassert\b", program.tests)),
         "usesRunner": has_runner,
@@ -85,13 +82,31 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     return HarnessProgram(files, harness, 1)
 
 
+def _list_answer_names(program: Program, tests_mask: str, is_jest: bool) -> list[str]:
+    """Return the names that the tests may take from the answer."""
+    answer_mask = mask_literals(program.code, "javascript")
+    names = set(_NAME.findall(tests_mask)) & set(_NAME.findall(answer_mask))
+    if is_jest:
+        names -= jest.list_globals(program.tests)
+
+    reserved = set(_RESERVED_GLOBALS.split())
+    asks_for_one_function = len(program.names) == 1 and program.names[0][:1].islower()
+    if asks_for_one_function:
+        reserved.discard(program.names[0])
+    return sorted(names - reserved - set(_KEYWORDS.split()))
+
+
 def _list_mocked_builtins(tests: str) -> list[tuple[str, str]]:
     """Return the owner and name of each built-in that the tests mock. The name is "" if they compute it."""
-    return [(groups[0] or groups[2], groups[1] or groups[3]) for groups in _MOCKED_BUILTIN.findall(tests)]
+    return [
+        (spied_owner or assigned_owner, spied_name or assigned_name)
+        for spied_owner, spied_name, assigned_owner, assigned_name in _MOCKED_BUILTIN.findall(tests)
+    ]
 
 
 def _convert(code: str, keeps_strict: bool) -> str:
     """Convert code to CommonJS. A module with a polyfill is never strict, because a locked built-in would throw."""
     converted = convert_to_commonjs(code)
-    is_strict = keeps_strict and converted != code and not code.startswith("#!") and not _list_mocked_builtins(code)
+    was_module = converted != code and not code.startswith("#!")
+    is_strict = keeps_strict and was_module and not _list_mocked_builtins(code)
     return f'"use strict";{converted}' if is_strict else converted

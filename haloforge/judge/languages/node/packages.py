@@ -23,7 +23,8 @@ def list_imports(path: str, text: str) -> Iterator[str]:
         if name.startswith((".", "/")):
             yield f"./{normpath(join(dirname(path), name))}"
         else:
-            yield "/".join(name.split("/")[: 1 + name.startswith("@")])
+            segments = 2 if name.startswith("@") else 1  # @scope/package
+            yield "/".join(name.split("/")[:segments])
 
 
 def list_test_packages(project: Project, part: Part) -> set[str]:
@@ -41,7 +42,8 @@ def list_test_packages(project: Project, part: Part) -> set[str]:
             versions = package.get("devDependencies") or {}
             source_needs.update(package.get("dependencies") or (), package.get("peerDependencies") or ())
             dev_dependencies.update(versions)
-            aliases.update(name for name in versions if f"{versions[name]}@".startswith(f"npm:{package.get('name')}@"))
+            alias_prefix = f"npm:{package.get('name')}@"
+            aliases.update(name for name in versions if f"{versions[name]}@".startswith(alias_prefix))
         elif layout.is_source(path, part.language):
             source_needs.update(list_imports(path, content.decode(errors="replace")))
         elif layout.belongs_to_tests(path):

@@ -5,7 +5,7 @@ const fs = require("fs");
 const { createRequire } = require("module");
 const { pathToFileURL } = require("url");
 
-const MOST_RUNS = 40; // each leaks some memory
+const MAX_RUNS = 40; // each leaks some memory
 const [runner, entry] = process.argv.slice(2);
 const load = createRequire(entry);
 
@@ -19,7 +19,7 @@ async function run(words) {
 async function serve() {
   const control = fs.openSync(`${__dirname}/.control`, "r");
   const status = fs.openSync(`${__dirname}/.status`, "w");
-  for (let runs = 0; runs < MOST_RUNS; runs++) {
+  for (let runs = 0; runs < MAX_RUNS; runs++) {
     fs.writeSync(status, "ready\n");
     fs.readSync(control, Buffer.alloc(1));
     await run(JSON.parse(fs.readFileSync(`${__dirname}/.job`, "utf8")));

@@ -7,7 +7,7 @@ const Module = require("module");
 
 const { appendFileSync } = fs;
 const kill = process.kill.bind(process, process.pid, "SIGKILL");
-const MOST_VALUES = 2000; // of one result that are looked at
+const MAX_VALUES = 2000; // of one result that are looked at
 const FRAMEWORK = "reaches for the test framework";
 // The globals in which jest and vitest keep their state, and the members that name the current test or change matchers.
 const HOLDERS = /^(expect|__vitest_worker__)$|matchers-object|expect-global|JEST_STATE/;
@@ -74,7 +74,7 @@ function watch({ root, file, tests, allowed }) {
       try {
         if (typeof value.asymmetricMatch === "function") report("makes a result that decides the tests' comparisons");
         for (const key of Object.keys(value)) {
-          if (values.size < MOST_VALUES) values.add(Object.getOwnPropertyDescriptor(value, key).value);
+          if (values.size < MAX_VALUES) values.add(Object.getOwnPropertyDescriptor(value, key).value);
         }
       } catch {} // a proxy that refuses
     }

@@ -45,7 +45,9 @@ def find_environment(request: Request, folder: str) -> Environment:
     part_root = request.root / folder
     cargo_home = Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo").resolve()
     rustc = _find_rustc(part_root)
-    cargo = rustc.with_name("cargo") if rustc.with_name("cargo").exists() else Path(shutil.which("cargo") or "cargo")
+    cargo = rustc.with_name("cargo")
+    if not cargo.exists():
+        cargo = Path(shutil.which("cargo") or "cargo")
     if cargo.parent != rustc.parent and not is_visible(str(cargo)):
         raise MissingTool(f"cargo is needed beside {rustc}; install it with rustup, or by toolbox/install-tools.sh")
 
@@ -63,14 +65,17 @@ def find_environment(request: Request, folder: str) -> Environment:
     # A Cargo.lock that was not copied with the project, such as a git-ignored one, is added as a built file.
     lock = normpath(f"{folder}/Cargo.lock")
     is_ignored = lock not in request.files.copied and (part_root / "Cargo.lock").is_file()
-    shown = [path for path in shown if not is_visible(path)]
+    built = {}
+    if is_ignored and not (request.root / lock).is_symlink():
+        built[lock] = str(request.root / lock)
+
     return Environment(
-        [*command, *_read_flags(request.options.test_command)],
-        {**_VARIABLES, "PATH": f"{rustc.parent}:/usr/local/bin:/usr/bin:/bin", **request.variables},
-        shown,
-        [_DISTRIBUTIONS_CRATES, *request.hide_project(())],
-        {lock: str(request.root / lock)} if is_ignored and not (request.root / lock).is_symlink() else {},
-        links,
+        command=[*command, *_read_flags(request.options.test_command)],
+        variables={**_VARIABLES, "PATH": f"{rustc.parent}:/usr/local/bin:/usr/bin:/bin", **request.variables},
+        shown=[path for path in shown if not is_visible(path)],
+        hidden=[_DISTRIBUTIONS_CRATES, *request.hide_project(())],
+        built=built,
+        links=links,
     )
 
 

@@ -486,7 +486,7 @@ def test_the_least_recently_used_make_room(gcc):
     by_name = {(folder / "preamble.h").read_text()[10:-2]: folder for folder in entries(gcc)}
     for age, name in enumerate(("map", "deque", "set")):
         os.utime(by_name[name] / "seen", (age, age))
-    gcc.builder.headers.most_bytes = sum(file.stat().st_size for file in gcc.builder.headers.folder.glob("*/*"))
+    gcc.builder.headers.max_bytes = sum(file.stat().st_size for file in gcc.builder.headers.folder.glob("*/*"))
     gcc.verify("#include <list>\nint main() {}\n", CPP, as_it_stands=True)
     left = {(folder / "preamble.h").read_text()[10:-2] for folder in entries(gcc)}
     assert left == {"deque", "set", "list"}

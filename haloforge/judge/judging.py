@@ -13,7 +13,7 @@ from functools import partial
 from typing import Protocol
 
 from haloforge.core.errors import RunStopped
-from haloforge.core.records import INFRA_ERROR, Answer, VerifyResult
+from haloforge.core.records import INFRA_ERROR, SCORED, Answer, VerifyResult
 from haloforge.judge.tasks.prompts import compute_content_digest
 from haloforge.judge.verdicts.cache import VerdictCache
 
@@ -66,6 +66,7 @@ class Tally(Protocol):
     cached: int
     """How many of `done` already had a verdict."""
     solved: int
+    reward_sum: float
     statuses: Counter[str]
 
 
@@ -124,6 +125,8 @@ async def verify_answers(
                 tally.done += 1
                 tally.statuses[result.status] += 1
                 tally.solved += result.success
+                if result.status == SCORED:
+                    tally.reward_sum += result.reward or 0.0
                 take(answer, result)
                 faults.count(result, tally.done - tally.cached)
             await asyncio.sleep(0)  # cache hits never yield, so let the progress display run

@@ -1,5 +1,6 @@
 """A user's reward runs in the main thread of a process that can be killed."""
 
+import asyncio
 import subprocess
 import sys
 from contextlib import closing
@@ -7,8 +8,10 @@ from contextlib import closing
 import pytest
 
 from haloforge.judge.judge import Judge
+from haloforge.judge.judging import verify_answers
 from haloforge.judge.verifiers import own_process
 from haloforge.judge.verifiers.registry import choose_unread
+from haloforge.progress.stages import Stage
 from tests.support.processes import gone
 
 SOURCE = """
@@ -136,3 +139,11 @@ def test_a_verifier_gets_the_same_columns_by_name_and_as_an_object(file):
     for name, expected in {"math": False, f"{file}:Class": True, f"{file}:function": "all"}.items():
         with closing(Judge(name)) as judge:
             assert judge.keep_unread == choose_unread(name, {}) == expected
+
+
+def test_the_rewards_are_summed_for_the_progress_line(file):
+    stage = Stage("verify")
+    with closing(Judge(f"{file}:share")) as judge, closing(judge.open_cache()) as cache:
+        answers = judge.read_rows([{"prompt": "Act.", "completion": text} for text in "ab"])
+        asyncio.run(verify_answers(answers, judge, cache, stage, lambda *_: None))
+    assert stage.reward_sum == 1

@@ -71,6 +71,12 @@ class _Fence:
     opens: bool
     """Whether the fence can only open a block, because a tag or code follows it."""
 
+    def can_end(self, opening: _Fence) -> bool:
+        """Whether this fence can end the block of `opening`, by closing it or by opening the next one."""
+        if self.mark[0] != opening.mark[0]:
+            return False
+        return self.opens or len(self.mark) >= len(opening.mark)
+
 
 def find_fenced_blocks(text: str, language: str | None = None) -> list[Block]:
     """Return the fenced blocks of `text`, in their order. Arguments: see `find_code_blocks`."""
@@ -118,7 +124,7 @@ class _Reader:
                 if self._closes_unopened_block(code_start, fence_index):
                     yield _read_first_line_tag(self._code(code_start, self.fences[fence_index].start, 0))
                     position = self.fences[fence_index].end
-                    fence_index = fence_index + 1
+                    fence_index += 1
                     continue
 
             # The fence opens a block. Yield the text before it, and then the block.
@@ -131,8 +137,13 @@ class _Reader:
                 return
 
             # If the block was never closed, the fence that ends it also opens the next one.
-            opens_next_block = self.fences[closing].opens and self.fences[closing].leads
-            position, fence_index = (end, closing) if opens_next_block else (self.fences[closing].end, closing + 1)
+            closing_fence = self.fences[closing]
+            if closing_fence.opens and closing_fence.leads:
+                position = end
+                fence_index = closing
+            else:
+                position = closing_fence.end
+                fence_index = closing + 1
         yield self._read_unfenced(position, len(self.text))
 
     def _find_code_start(self, start: int, end: int) -> int | None:
@@ -156,11 +167,12 @@ class _Reader:
         if fence.opens:
             return False
         last_line = self.text[code_start : fence.start].rstrip().rpartition("\n")[2]
+        if is_prose(last_line, self.named):
+            return False
+
         end = self.fences[fence_index + 1].start if fence_index + 1 < len(self.fences) else len(self.text)
         next_line = re.compile(r"\S[^\n]*").search(self.text, fence.end, end)
-        return not is_prose(last_line, self.named) and (
-            next_line is None or may_be_prose(next_line[0], self.named) or not is_code(next_line[0])
-        )
+        return next_line is None or may_be_prose(next_line[0], self.named) or not is_code(next_line[0])
 
     def _find_closing_fence(
         self, start: int, first_index: int, opening: _Fence | None, language: str | None
@@ -170,32 +182,32 @@ class _Reader:
         The search begins at `first_index`. A fence inside a string or comment is skipped, unless that string or comment
         is unterminated.
         """
-        mark = opening.mark if opening else ""
         first_candidate = None
         batch = []
         batch_size = 1
         for index in range(first_index, len(self.fences)):
             fence = self.fences[index]
-            if opening and (fence.mark[0] != mark[0] or (len(fence.mark) < len(mark) and not fence.opens)):
+            if opening and not fence.can_end(opening):
                 continue
-            first_candidate = index if first_candidate is None else first_candidate
+            if first_candidate is None:
+                first_candidate = index
             if self.misses > _MAX_MISSES:
                 return first_candidate
-            if (
-                index == first_candidate
-                and fence.leads
-                and not _MULTILINE_LITERAL_START.search(self.text, start, fence.start)
-            ):
+            is_usual_end = index == first_candidate and fence.leads
+            if is_usual_end and not _MULTILINE_LITERAL_START.search(self.text, start, fence.start):
                 return index
 
             # The fence may be inside a literal. Each check masks the code anew, so check in batches of doubling size.
             batch.append(index)
             if len(batch) == batch_size:
-                if (closing := self._seen(start, batch, language)) is not None:
+                closing = self._find_outside_literals(start, batch, language)
+                if closing is not None:
                     return closing
                 batch = []
-                batch_size = 2 * batch_size
-        if batch and (closing := self._seen(start, batch, language)) is not None:
+                batch_size *= 2
+
+        closing = self._find_outside_literals(start, batch, language) if batch else None
+        if closing is not None:
             return closing
 
         # Every fence is inside a literal. If that literal is unterminated, take the first fence after all.
@@ -204,7 +216,7 @@ class _Reader:
         self.misses += 1
         return first_candidate
 
-    def _seen(self, start: int, fences: list[int], language: str | None) -> int | None:
+    def _find_outside_literals(self, start: int, fences: list[int], language: str | None) -> int | None:
         """Return the first of these fence indices that is outside all strings and comments of the code at `start`."""
         mask = self._masked(start, self.fences[fences[-1]].end, language)
         return next((index for index in fences if mask[self.fences[index].end - start - 1] == "x"), None)
@@ -219,14 +231,21 @@ class _Reader:
 
     def _block(self, fence: _Fence, end: int) -> Block:
         code = self._code(fence.body, end, fence.indent)
-        if fence.language == "" and self.named != "sql" and not remove_prose(code, self.named):
+        if fence.language != "":
+            return Block(code, fence.language)
+        if self.named != "sql" and not remove_prose(code, self.named):
             code = ""  # only prose; SQL is exempt, because a query may read like a sentence
+        return _read_first_line_tag(code, fenced=not self._is_inline(fence, end))
 
+    def _is_inline(self, fence: _Fence, end: int) -> bool:
+        """Whether the block is on a single line, which it shares with other text."""
+        if "\n" in self.text[fence.start : end]:
+            return False
+        if not fence.leads:
+            return True
         line_end = self.text.find("\n", end)
-        is_inline = "\n" not in self.text[fence.start : end] and not (
-            fence.leads and not self.text[end : line_end if line_end >= 0 else None].strip("`~ \t")
-        )
-        return Block(code, fence.language) if fence.language != "" else _read_first_line_tag(code, fenced=not is_inline)
+        rest_of_line = self.text[end:line_end] if line_end >= 0 else self.text[end:]
+        return bool(rest_of_line.strip("`~ \t"))
 
     def _code(self, start: int, end: int, indent: int) -> str:
         """Return the lines of this span without their fence's indent."""
@@ -234,7 +253,9 @@ class _Reader:
         if not code.strip():
             return ""
         indent = min(indent, len(code) - len(code.lstrip(" \t")))
-        return re.sub(rf"^[ \t]{{1,{indent}}}", "", code, flags=re.M) + "\n" if indent else code + "\n"
+        if indent:
+            code = re.sub(rf"^[ \t]{{1,{indent}}}", "", code, flags=re.M)
+        return code + "\n"
 
 
 def _read_first_line_tag(code: str, fenced: bool = True) -> Block:
@@ -266,9 +287,19 @@ def _find_fences(text: str) -> list[_Fence]:
         else:
             body = next_fence
 
-        opens = language != "" or (leads and (code_offset is not None or bool(re.fullmatch(r"[a-z][\w+#-]*\s*", rest))))
-        mark = run[0].lstrip()
-        fences.append(_Fence(run.start(), run.end(), mark, leads, len(prefix[0]), language, body, opens))
+        has_code_or_tag = code_offset is not None or bool(re.fullmatch(r"[a-z][\w+#-]*\s*", rest))
+        opens = language != "" or (leads and has_code_or_tag)
+        fence = _Fence(
+            start=run.start(),
+            end=run.end(),
+            mark=run[0].lstrip(),
+            leads=leads,
+            indent=len(prefix[0]),
+            language=language,
+            body=body,
+            opens=opens,
+        )
+        fences.append(fence)
     return fences
 
 
@@ -282,16 +313,25 @@ def _read_after_fence(rest: str, block_continues: bool) -> tuple[str | None, int
     """
     tag = _TAG.match(rest)
     name = tag[1].lower() if tag else ""
-    # The tag may be a file name such as `main.py`, whose extension then names the language.
-    name = name if name in ALIASES or name in _NON_PROGRAM_TAGS else re.split(r"[./]", name)[-1]
-    if tag and (name in ALIASES or name in _NON_PROGRAM_TAGS):
-        after_tag = rest[tag.end() :]
-        has_code = (
-            after_tag.strip() and not _ATTRIBUTE.match(after_tag) and is_code(after_tag) and not is_prose(after_tag)
-        )
-        return ALIASES.get(name), len(rest) - len(after_tag.lstrip()) if has_code or not block_continues else None
+    if not _is_known_tag(name):
+        name = re.split(r"[./]", name)[-1]  # in a file name such as `main.py`, the extension names the language
 
-    # There is no known tag. The rest of the line is code if the block ends on it, or if it looks like code.
-    if not block_continues or (not (tag and not rest[tag.end() :].strip()) and is_code(rest) and not is_prose(rest)):
-        return "", len(rest) - len(rest.lstrip())
-    return "", None
+    if tag and _is_known_tag(name):
+        language = ALIASES.get(name)
+        code = rest[tag.end() :]
+        is_only_label = not code.strip() or bool(_ATTRIBUTE.match(code))
+    else:
+        language = ""
+        code = rest
+        is_only_label = tag is not None and not rest[tag.end() :].strip()
+
+    # The rest of the line is code if the block ends on it, or if it looks like code.
+    if block_continues:
+        looks_like_code = not is_only_label and is_code(code) and not is_prose(code)
+        if not looks_like_code:
+            return language, None
+    return language, len(rest) - len(code.lstrip())
+
+
+def _is_known_tag(name: str) -> bool:
+    return name in ALIASES or name in _NON_PROGRAM_TAGS

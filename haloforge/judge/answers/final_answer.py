@@ -43,7 +43,7 @@ _HAS_CONTENT = re.compile(r"\w|(?<!\\)[()\[\]{}<>]")
 """Markup alone is no answer, but brackets may be one."""
 _OPEN_GROUP = re.compile(r"(?:\\[a-zA-Z]++ ?\{|\{\\[a-zA-Z])(?>(?:[^{}]++|\{[^{}]*+\})*)\Z")
 """A group of LaTeX that is not yet closed at the end of a text."""
-_LONGEST_GROUP = 500
+_MAX_GROUP_CHARACTERS = 500
 _OPTION = re.compile(r"\**\(?[A-J]\)?\**\.?")
 _DISPLAY = re.compile(r"\\\[.*?\\\]|\$\$.*?\$\$|\\begin\{(\w+\*?)\}.*?\\end\{\1\}|```\w*\n(?P<fenced>.*?)```", re.S)
 """Matches displayed LaTeX math or a fenced block."""
@@ -114,23 +114,23 @@ def find_final_answer(text: str, as_it_stands: bool = False) -> FinalAnswer:
     labels = _find_labels(reply)
 
     # An option letter after the last box is the answer, as in "\boxed{12}. Answer: B".
-    if boxes and labels and labels[-1].start >= boxes[-1].end and _OPTION.fullmatch(labels[-1].content):
+    ends_with_label = boxes and labels and labels[-1].start >= boxes[-1].end
+    if ends_with_label and _OPTION.fullmatch(labels[-1].content):
         value = "" if _CORRECTION.search(reply, boxes[-1].end, labels[-1].start) else boxes[-1].content
         if not _OPTION.fullmatch(remove_markup(boxes[-1].content)):  # the box has the value of that option
-            return FinalAnswer(remove_markup(labels[-1].content), True, value)
+            return FinalAnswer(remove_markup(labels[-1].content), boxed=value)
 
     # Otherwise boxes take precedence over labels, and labels over the whole reply.
     if boxes and not (labels and _replaces_box(reply, boxes[-1], labels[-1])):
         last_boxes = _join(_take_last_run(reply, boxes, _separates_boxes), ", ")
         unretracted_boxes = _join(_take_last_run(reply, boxes, _retracts), ", ")
         inner_labels = _find_labels(last_boxes)
-        return FinalAnswer(
-            remove_markup(inner_labels[-1].content if inner_labels else last_boxes),
-            True,
-            "" if unretracted_boxes == last_boxes else unretracted_boxes,
-        )
+        content = inner_labels[-1].content if inner_labels else last_boxes
+        boxed = "" if unretracted_boxes == last_boxes else unretracted_boxes
+        return FinalAnswer(remove_markup(content), boxed=boxed)
     if labels:
-        return FinalAnswer(remove_markup(_join(_take_last_run(reply, labels, _separates_labels), " or ")))
+        alternatives = _take_last_run(reply, labels, _separates_labels)
+        return FinalAnswer(remove_markup(_join(alternatives, " or ")))
     return FinalAnswer(remove_markup(reply), is_marked=is_tagged)
 
 
@@ -177,11 +177,8 @@ def remove_markup(text: str) -> str:
         text = text if text.endswith("\\right.") else text.removesuffix(".").removesuffix("。").rstrip()
         for opening, closing in _MARKUP_PAIRS:
             inside = text[len(opening) : len(text) - len(closing)]
-            if (
-                len(text) > len(opening + closing)
-                and text == opening + inside + closing
-                and _is_enclosed(inside, opening)
-            ):
+            has_marks = len(text) > len(opening + closing) and text == opening + inside + closing
+            if has_marks and _is_enclosed(inside, opening):
                 text = inside.strip()
         if text == previous:
             break
@@ -234,7 +231,7 @@ def _find_labels(text: str) -> list[_Mark]:
     for match, next_match in pairwise([*_LABEL.finditer(text), None][-_MAX_MARKS:]):
         assert match
         rest = text[match.end() : next_match.start() if next_match else None][:_MAX_LABELLED_CHARACTERS]
-        start = _skip_markup(text[max(0, match.end() - _LONGEST_GROUP) : match.end()], rest)
+        start = _skip_markup(text[max(0, match.end() - _MAX_GROUP_CHARACTERS) : match.end()], rest)
         content, length = _read_label_content(rest[start:])
         if next_match and length == len(rest) - start:  # the next label is on the same line
             content = _SENTENCE_END.split(content)[0]
@@ -256,7 +253,8 @@ def _skip_markup(before: str, rest: str) -> int:
 
 def _read_label_content(text: str) -> tuple[str, int]:
     """Return the formula, list or line with which `text` begins, and how many characters that takes."""
-    if (display := _DISPLAY.match(text)) and "\n" in display[0]:
+    display = _DISPLAY.match(text)
+    if display and "\n" in display[0]:
         return " ".join((display["fenced"] or display[0]).split()), display.end()
     if bullets := _BULLETS.match(text):
         items = [line.partition(" ")[2] for line in bullets[0].splitlines()]
@@ -283,9 +281,12 @@ def _balance_markup(content: str, label: str) -> str:
 
     # Remove an unpaired emphasis mark.
     for mark in ("**", "__", "`"):
-        if len(marks := [*re.finditer(rf"(?<![\w)]){re.escape(mark)}|{re.escape(mark)}(?![\w(-])", content)]) % 2:
-            content = content[: marks[0].start()] + content[marks[0].end() :]  # the stars of 2**10 are not markup
-    content = re.sub(r"(?<=[\w.)])[*_](?=\.?$)", "", content) if not content.startswith(("*", "_")) else content
+        pattern = rf"(?<![\w)]){re.escape(mark)}|{re.escape(mark)}(?![\w(-])"  # the stars of 2**10 are not markup
+        marks = list(re.finditer(pattern, content))
+        if len(marks) % 2:
+            content = content[: marks[0].start()] + content[marks[0].end() :]
+    if not content.startswith(("*", "_")):
+        content = re.sub(r"(?<=[\w.)])[*_](?=\.?$)", "", content)
 
     # Remove an unpaired closing delimiter of LaTeX math.
     for opening, closing in (("\\(", "\\)"), ("\\[", "\\]"), ("$", "$")):

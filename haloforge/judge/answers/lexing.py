@@ -121,7 +121,8 @@ def find_declarations(mask: str, language: str, start: int = 0, end: int | None 
             else:
                 bracket_depth = 0
                 after = min(close + 1, end)
-                if language != "go" and (semicolon := _SEMICOLON.match(mask, after, end)):
+                semicolon = _SEMICOLON.match(mask, after, end)
+                if semicolon and language != "go":
                     after = semicolon.end()
                 yield _item(mask, head_start, position, after, closed=close < end)
                 head_start = after

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import textwrap
 from collections.abc import Callable
+from itertools import product
 
 from haloforge.judge.answers.detect import detect_language
 from haloforge.judge.answers.lexing import LEXED_LANGUAGES, count_open_braces, mask_literals
@@ -76,7 +77,9 @@ def is_prose(line: str, language: str | None = None) -> bool:
 
     # Judge the rest without its list marker, strings and comment.
     list_marker = _LIST_MARKER.match(line)
-    line = _TRAILING_COMMENT.sub("", _STRING.sub('""', line[list_marker.end() :] if list_marker else line)).strip()
+    if list_marker:
+        line = line[list_marker.end() :]
+    line = _remove_strings_and_comment(line).strip()
     if not line or line[-1] in ";{}\\":
         return False
     is_statement = bool(_STATEMENT.match(line))
@@ -97,11 +100,12 @@ def is_prose(line: str, language: str | None = None) -> bool:
     words = line.split()
     if is_statement or _MARKS_OF_CODE.search(line) or is_indented:
         return False
-    return (
-        len(words) > 2
-        or bool(list_marker)
-        or (words[0][0].isupper() and not words[0].isupper() and "-" not in words[0])
-    )
+    is_capitalised = words[0][0].isupper() and not words[0].isupper() and "-" not in words[0]
+    return len(words) > 2 or bool(list_marker) or is_capitalised
+
+
+def _remove_strings_and_comment(line: str) -> str:
+    return _TRAILING_COMMENT.sub("", _STRING.sub('""', line))
 
 
 def is_sentence(line: str, language: str | None) -> bool:
@@ -123,13 +127,18 @@ def may_be_prose(line: str, language: str | None = None) -> bool:
     if line.startswith((*_COMMENT_MARKS, *" \t#<.)]}", "```", "else")):
         return False
 
-    code = _TRAILING_COMMENT.sub("", _STRING.sub('""', line)).rstrip()
+    code = _remove_strings_and_comment(line).rstrip()
     if not code or code[-1] in ";{}([&|=\\":
         return False
     # Two adjacent words without a keyword, such as "this returns", are rare in code.
-    if any(not any(map(is_keyword, pair)) for pair in _ADJACENT_WORDS.findall(code)):
+    for first, second in _ADJACENT_WORDS.findall(code):
+        if not is_keyword(first) and not is_keyword(second):
+            return True
+
+    if _CAPTION.match(line):
         return True
-    return bool(_CAPTION.match(line)) or not (is_keyword(code.split()[0]) or _CALL_OR_ASSIGNMENT.match(code))
+    is_statement = is_keyword(code.split()[0]) or _CALL_OR_ASSIGNMENT.match(code)
+    return not is_statement
 
 
 def is_keyword(word: str) -> bool:
@@ -152,17 +161,18 @@ def is_well_formed(code: str, language: str | None) -> bool:
     return mask[:1] != "{" and mask[-1:] in ";}" and count_open_braces(mask) >= 0
 
 
+def _is_natural_word(word: str) -> bool:
+    if len(word) == 1:
+        return word == "a"
+    return word not in _CODE_WORDS and not word.isupper()
+
+
 def _longest_run(line: str) -> int:
     """Return the length of the longest run of natural words with single spaces between them, which code lacks."""
     longest = run = 0
     previous_end = 0
     for word in _WORD.finditer(line):
-        is_natural = (
-            word[0] not in _CODE_WORDS
-            and not (word[0].isupper() and word[0] != "I")
-            and (len(word[0]) > 1 or word[0] == "a")
-        )
-        if not is_natural:
+        if not _is_natural_word(word[0]):
             run = 0
         elif line[previous_end : word.start()] == " ":
             run += 1
@@ -213,17 +223,28 @@ def _find_code_lines(lines: list[str], language: str | None) -> tuple[int, int]:
             last -= 1
         return first, last
 
+    def join(span: tuple[int, int]) -> str:
+        first, last = span
+        return "\n".join(lines[first:last])
+
     all_lines = trim(lambda *_: False)
-    if trim(may_be_prose) == all_lines:
+    loose_span = trim(may_be_prose)
+    if loose_span == all_lines:
         return all_lines
 
     heuristic_span = trim(is_prose)
-    if not language and (guess := detect_language("\n".join(lines[slice(*trim(may_be_prose))]))) in PARSED_LANGUAGES:
-        language = guess  # only a grammar can confirm a guess
+    if not language:
+        guess = detect_language(join(loose_span))
+        if guess in PARSED_LANGUAGES:  # only a grammar can confirm a guess
+            language = guess
     if language not in _STRUCTURED_LANGUAGES:
         return heuristic_span
 
     # Combine the starts and ends of a strict and a loose trim, and take the first span that is well formed.
     trimmed_spans = [(first, last) for first, last in (trim(is_sentence), trim(may_be_prose)) if first < last]
-    spans = dict.fromkeys((first, last) for first, _ in trimmed_spans for _, last in trimmed_spans)
-    return next((span for span in spans if is_well_formed("\n".join(lines[slice(*span)]), language)), heuristic_span)
+    starts = [first for first, _ in trimmed_spans]
+    ends = [last for _, last in trimmed_spans]
+    for span in dict.fromkeys(product(starts, ends)):
+        if is_well_formed(join(span), language):
+            return span
+    return heuristic_span

@@ -45,7 +45,8 @@ def fence_calls(text: str) -> str:
             name or other_name: value.strip("\n") for name, other_name, value in _TAGGED_VALUE.findall(call)
         }
         blocks = _list_programs(tagged_arguments)
-        if not blocks and (json_start := _JSON_START.search(call)):
+        json_start = None if blocks else _JSON_START.search(call)
+        if json_start:
             blocks = _read_json(call[json_start.start() :].rsplit("</function>", 1)[0])
 
         has_program |= bool(blocks)

@@ -93,14 +93,17 @@ def read_answers(
     def report_bad_row(place: str, reason: str, id: object = None) -> None:
         if on_bad is None:
             raise BadInput(f"{path}, {place}: {reason}")
-        name = str(id) if isinstance(id, str | int) and str(id) and str(id) not in places else place
+        name = str(id) if isinstance(id, str | int) else ""
+        if not name or name in places:
+            name = place
         places[name] = place
         on_bad(UnusableRow(name, place, reason))
 
     for place, row in read_rows(path, "input", report_bad_row if on_bad else None):
         try:
             answer = replace(parse_answer(row, tasks, path.parent, keep_unread), place=place)
-            if (empty_field := answer.task.origin.empty_field) and not untested:
+            empty_field = answer.task.origin.empty_field
+            if empty_field and not untested:
                 raise BadInput(
                     f"{empty_field} of its task is empty, so a wrong answer would count as good; add tests, or "
                     '"tests_kind": "compile_only" if answers need only compile'
@@ -153,27 +156,37 @@ def parse_answer(
         BadInput: no answer; a task that `tasks` lacks; a bad field.
     """
     answer_field = _choose_answer_field(row)
-    # null means a truncated thought, or no extracted code
-    row = row if row[answer_field] is not None else row | {answer_field: ""}
+    if row[answer_field] is None:  # a truncated thought, or no extracted code
+        row = row | {answer_field: ""}
 
     task = _find_named_task(row, tasks) if tasks else None
     if task is None and keep_unread == "all":
         task = parse_task({key: value for key, value in row.items() if key != answer_field}, folder, keep_unread)
-    row = make_plain_row({"prompt": task.text} | row if task else row)
+    if task:
+        row = {"prompt": task.text} | row
+    row = make_plain_row(row)
 
     text = row.get(answer_field)
     if not isinstance(text, str):
         raise BadInput(f"{answer_field} is {shorten(text)}; expected a text")
-    task = task or parse_task(
-        {k: v for k, v in row.items() if k not in ("code", "completion", answer_field)}, folder, keep_unread
-    )
+    if task is None:
+        task_row = {key: value for key, value in row.items() if key not in ("code", "completion", answer_field)}
+        task = parse_task(task_row, folder, keep_unread)
 
     row_id = row["id"] if row.get("id") is not None else row.get("task_id")
-    task_keys = [] if row.get("tests_kind") is not None else [key for key in TASK_KEYS[:2] if row.get(key) is not None]
-    task_named = f"{task_keys[0]} {row[task_keys[0]]!r}" if task_keys else ""
     id = str(row_id if row_id is not None else task.id)
     is_program = answer_field == "code" or (answer_field == "solution" and _is_whole_program(text, task))
-    return RowAnswer(text, task, is_program, id, named_task=task_named, field=answer_field)
+    return RowAnswer(text, task, is_program, id, named_task=_describe_named_task(row), field=answer_field)
+
+
+def _describe_named_task(row: dict[str, Any]) -> str:
+    """Return `RowAnswer.named_task`, such as "task_id 'HumanEval/3'"."""
+    if row.get("tests_kind") is not None:
+        return ""
+    for key in ("task_id", "prompt_id"):
+        if row.get(key) is not None:
+            return f"{key} {row[key]!r}"
+    return ""
 
 
 def _choose_answer_field(row: dict[str, Any]) -> str:
@@ -181,22 +194,18 @@ def _choose_answer_field(row: dict[str, Any]) -> str:
 
     Raises BadInput if there is none, or if the field may be the dataset's own solution and not a model's answer.
     """
-    if not (answer_fields := [name for name in ANSWER_FIELDS if name in row]):
+    answer_fields = [name for name in ANSWER_FIELDS if name in row]
+    if not answer_fields:
         raise BadInput(
             'the row has no answer: "code" (judged as it stands) or "completion" (raw model text) is missing; it has '
             + (", ".join(map(repr, row)) or "nothing")
         )
 
     # Some datasets, such as MBPP, keep their own solution in `code`. Another answer field then takes priority.
-    other_field = next(
-        (name for name in ("completion", "solution", *filter(_MAY_BE_ANSWER.fullmatch, row)) if name in row), None
-    )
-    if (
-        other_field
-        and "code" in row
-        and (shape := find_set_format(row))
-        and get_profile(shape.name).solutions == "code"
-    ):
+    candidates = ("completion", "solution", *filter(_MAY_BE_ANSWER.fullmatch, row))
+    other_field = next((name for name in candidates if name in row), "")
+    shape = find_set_format(row) if other_field and "code" in row else None
+    if shape and get_profile(shape.name).solutions == "code":
         if other_field in answer_fields:
             return other_field
         raise BadInput(
@@ -207,7 +216,8 @@ def _choose_answer_field(row: dict[str, Any]) -> str:
         return "completion"
 
     chosen = next((name for name in answer_fields if row[name] is not None), answer_fields[0])
-    if chosen == "solution" and (reply := _find_other_reply(row)):
+    reply = _find_other_reply(row) if chosen == "solution" else ""
+    if reply:
         raise BadInput(
             f'the row has "solution" and "{reply}", which differ, so "solution" may be the task\'s own; call the one '
             'to judge "completion"'
@@ -219,10 +229,11 @@ def _find_other_reply(row: dict[str, Any]) -> str:
     """Return a field with a model's reply that does not contain the row's `solution`, or "" if there is none."""
     solution = "".join(str(row["solution"] or "").split())
     for name, value in row.items():
-        is_reply = _REPLY_FIELD.fullmatch(name) or (
-            _MAY_BE_ANSWER.fullmatch(name) and _SIGNS_OF_CODE.search(str(value))
-        )
-        if is_reply and isinstance(value, str | list | dict | None) and solution not in "".join(str(value).split()):
+        if not isinstance(value, str | list | dict | None):
+            continue
+        is_answer_with_code = _MAY_BE_ANSWER.fullmatch(name) and _SIGNS_OF_CODE.search(str(value))
+        is_reply = _REPLY_FIELD.fullmatch(name) or is_answer_with_code
+        if is_reply and solution not in "".join(str(value).split()):
             return name
     return ""
 

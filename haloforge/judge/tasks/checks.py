@@ -48,14 +48,18 @@ def find_empty_field(row: Row) -> str:
 def _list_unread_tests(row: Row, read_fields: tuple[str, ...]) -> list[str]:
     """List the unread fields that may hold tests, also one level down, as in `metadata`."""
     unread = {name: value for name, value in row.items() if value and name not in read_fields}
-    nested = [
-        f"{name}.{key}"
-        for name, value in unread.items()
-        if isinstance(value, Mapping)
-        for key in _TEST_FIELDS
-        if isinstance(value.get(key), str | list | dict) and value[key]
-    ]
-    return [name for name in unread if _MAY_HOLD_TESTS.fullmatch(name)] or nested
+    top_level = [name for name in unread if _MAY_HOLD_TESTS.fullmatch(name)]
+    if top_level:
+        return top_level
+
+    nested = []
+    for name, value in unread.items():
+        if not isinstance(value, Mapping):
+            continue
+        for key in _TEST_FIELDS:
+            if isinstance(value.get(key), str | list | dict) and value[key]:
+                nested.append(f"{name}.{key}")
+    return nested
 
 
 def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
@@ -84,23 +88,31 @@ def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
         if not isinstance(tests, list):
             raise BadInput(f"tests is {shorten(tests)}; expected a list of cases")
         return {"tests_kind": kind, "cases": tuple(parse_case(case, index) for index, case in enumerate(tests, 1))}
+    return {"tests_kind": kind, "tests": _parse_test_code(row, tests, kind)}
 
-    # All remaining kinds are test code.
-    if isinstance(tests, list) and kind in ("python", "append_main") and all(isinstance(line, str) for line in tests):
+
+def _parse_test_code(row: Row, tests: Any, kind: str) -> str:
+    """Return the tests as one text. Raises BadInput if they are not code of this kind."""
+    is_list_of_lines = isinstance(tests, list) and all(isinstance(line, str) for line in tests)
+    if is_list_of_lines and kind in ("python", "append_main"):
         tests = "\n".join(tests)
     if not isinstance(tests, str) or not tests.strip():
         raise BadInput(f"tests is {shorten(tests)}; expected a text, because tests_kind is {kind}")
     tests = tests.replace("\r\n", "\n")
-    if kind == "python" and (syntax_error := explain_syntax_error(tests)):
+
+    syntax_error = explain_syntax_error(tests) if kind == "python" else ""
+    if syntax_error:
         raise BadInput(f"tests is not valid Python: {syntax_error}")
     if kind == "python" and "testmod()" in tests and ">>>" not in tests:
         raise BadInput(
             "tests runs doctests, but has no example (>>>) itself; those in an answer are the answer's own and decide "
             "nothing. Write the examples as asserts"
         )
-    if not _MATCHES_KIND[kind](tests) and not (kind == "append_main" and _has_test_code(row, tests)):
+
+    fits_kind = _MATCHES_KIND[kind](tests) or (kind == "append_main" and _has_test_code(row, tests))
+    if not fits_kind:
         raise BadInput(f"tests is {shorten(tests)}; tests_kind {kind} needs {_KIND_DESCRIPTIONS[kind]}")
-    return {"tests_kind": kind, "tests": tests}
+    return tests
 
 
 def says_no_tests(row: Row) -> bool:
@@ -142,6 +154,26 @@ _FOREIGN_FRAMEWORK = re.compile(r"\b(?:gtest|catch2|doctest(?=\.h|/)|NUnit|Xunit
 _DETECTION_ORDER = ("append_cfg_test", "go_test", "append_go_test", "append_main", "python")
 
 
+def _refuse_unread_tests(row: Row, read_fields: tuple[str, ...]) -> None:
+    """Raise UnreadTests if a field of a row without tests looks as if it held some."""
+    unread = _list_unread_tests(row, read_fields)
+    if not unread:
+        return
+
+    name = next((name for name in unread if name in ANSWER_FIELDS), "")
+    if name and not row.get("language"):
+        raise UnreadTests(
+            f"{name} is {shorten(row[name])}, and the row has no tests; expected {WANTED_ANSWER}. A program "
+            'belongs into "reference", and what must hold for it into "tests" (docs/reference/tasks.md)'
+        )
+    raise UnreadTests(
+        f"the row has {', '.join(map(repr, unread))}, which haloforge does not read, but no tests. What must "
+        'hold for a right answer belongs into "tests" (docs/reference/tasks.md), '
+        'a right program into "reference", a final answer such as 42 into "answer"; '
+        'add "tests_kind": "compile_only" if answers need only compile'
+    )
+
+
 def _detect_tests_kind(row: Row, tests: Any, read_fields: tuple[str, ...]) -> str:
     """Return the row's `tests_kind`, or infer one of TESTS_KINDS from its fields."""
     declared = fields.read_text_field(row, "tests_kind")
@@ -154,30 +186,19 @@ def _detect_tests_kind(row: Row, tests: Any, read_fields: tuple[str, ...]) -> st
         return kind
     if row.get("files") or row.get("cmd"):
         return "files"
-
-    # Without tests, answers are only compiled. Refuse the row if another field looks as if it held tests.
     if tests is None:
-        if unread := _list_unread_tests(row, read_fields):
-            if name := next((name for name in unread if name in ANSWER_FIELDS and not row.get("language")), ""):
-                raise UnreadTests(
-                    f"{name} is {shorten(row[name])}, and the row has no tests; expected {WANTED_ANSWER}. A program "
-                    'belongs into "reference", and what must hold for it into "tests" (docs/reference/tasks.md)'
-                )
-            raise UnreadTests(
-                f"the row has {', '.join(map(repr, unread))}, which haloforge does not read, but no tests. What must "
-                'hold for a right answer belongs into "tests" (docs/reference/tasks.md), '
-                'a right program into "reference", a final answer such as 42 into "answer"; '
-                'add "tests_kind": "compile_only" if answers need only compile'
-            )
+        _refuse_unread_tests(row, read_fields)
         return "compile_only"
 
     # Infer the kind from the form of the tests.
-    is_code = isinstance(tests, str) or (isinstance(tests, list) and all(isinstance(test, str) for test in tests))
-    if is_code and _has_test_code(row, "\n".join(tests) if isinstance(tests, list) else tests):
-        return "append_main"
     if isinstance(tests, list):
-        return "python" if is_code else "stdio"
+        if not all(isinstance(test, str) for test in tests):
+            return "stdio"
+        return "append_main" if _has_test_code(row, "\n".join(tests)) else "python"
+
     if isinstance(tests, str):
+        if _has_test_code(row, tests):
+            return "append_main"
         for kind in _DETECTION_ORDER:
             if _MATCHES_KIND[kind](tests):
                 return kind
@@ -238,7 +259,8 @@ def parse_case(case: Any, index: int) -> Case:
         if not present and names is OUTPUT_NAMES:  # a program may need no input
             raise BadInput(f"test {index} has no expected output; add {' or '.join(names)} (it has {', '.join(case)})")
         value = case[present[0]] if present else ""
-        if other := next((name for name in present if case[name] != value), ""):
+        other = next((name for name in present if case[name] != value), "")
+        if other:
             raise BadInput(
                 f"test {index} has {present[0]} and {other} with different values, but both mean the same; remove one"
             )

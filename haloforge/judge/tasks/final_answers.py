@@ -58,23 +58,28 @@ _ASKS_FOR_LIST = re.compile(
 def find_answer_field(row: Row) -> str:
     """Return the field with the row's expected answer; "" if the row is a task for a program."""
     kind = row.get("tests_kind")
-    if kind not in (None, "", "answers") or any(row.get(name) for name in _CODE_TASK_FIELDS) or _names_language(row):
+    has_code_fields = any(row.get(name) for name in _CODE_TASK_FIELDS)
+    if kind not in (None, "", "answers") or has_code_fields or _names_language(row):
         return ""
-    if name := next((name for name in ANSWER_FIELDS if _has_value(row, name)), ""):
-        return name if kind or read_answers(row[name]) else ""
 
-    # Fall back to `solution`, if it marks its final answer or is only a short result.
-    solution = row.get("solution")
-    if "```" in str(solution) or not (answers := read_answers(solution)):
-        return ""
-    is_unmarked = answers == (str(solution).strip(),)
-    if is_unmarked and ("\n" in answers[0] or len(answers[0]) > _MAX_RESULT_CHARACTERS):
-        return ""
-    return (
-        ""
-        if is_unmarked and (_NOT_A_BARE_RESULT.search(answers[0]) or _MAY_BE_TESTS.search(answers[0]))
-        else "solution"
-    )
+    for name in ANSWER_FIELDS:
+        if _has_value(row, name):
+            return name if kind or read_answers(row[name]) else ""
+    return "solution" if _gives_final_answer(row.get("solution")) else ""
+
+
+def _gives_final_answer(solution: Any) -> bool:
+    """Whether a row's `solution` marks its final answer, or is only a short result."""
+    text = str(solution).strip()
+    answers = () if "```" in text else read_answers(solution)
+    if not answers:
+        return False
+    is_marked = answers != (text,)
+    if is_marked:
+        return True
+
+    is_short_line = "\n" not in text and len(text) <= _MAX_RESULT_CHARACTERS
+    return is_short_line and not _NOT_A_BARE_RESULT.search(text) and not _MAY_BE_TESTS.search(text)
 
 
 def _has_value(row: Row, name: str) -> bool:
@@ -86,9 +91,11 @@ def _has_value(row: Row, name: str) -> bool:
 
 def parse_solution(row: Row, name: str, question: str = "") -> Solution:
     """Parse the expected answer. Raises BadInput, also for a placeholder like N/A, or an ambiguous value like 2,5."""
-    value = parse_structure(row[name]) if name == "answers" and _spells_list(row[name]) else row[name]
+    value = row[name]
     if name != "answers":
         _check_list(name, value, question)
+    elif _spells_list(value):
+        value = parse_structure(value)
     answers = read_answers(value, question)
     if not answers:
         raise BadInput(f"{name} is {shorten(row[name])}; expected {WANTED_ANSWER}")

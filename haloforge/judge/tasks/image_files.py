@@ -237,7 +237,8 @@ def _parse_image(value: Any, folder: Path, label: str) -> ImageFile:
         if data is not None:
             return _write_image(data if isinstance(data, bytes) else _decode_base64(str(data), label), label)
         value = value.get("path")
-    if isinstance(value, str) and (encoded := _BASE64_IMAGE.fullmatch(value)):
+    encoded = _BASE64_IMAGE.fullmatch(value) if isinstance(value, str) else None
+    if encoded:
         return _write_image(_decode_base64(encoded[1], label), label)
 
     if not isinstance(value, str) or not value:

@@ -34,13 +34,15 @@ def make_plain_row(row: Mapping[str, Any]) -> dict[str, Any]:
     completion = plain["completion"]
     if _is_messages(completion):
         completion = _read_messages(completion)
+    if not isinstance(completion, str):
+        return plain
 
-    if isinstance(completion, str) and isinstance(prompt, list) and _is_messages(prompt) and len(prompt) > 1:
-        if prompt[-1]["role"] == "assistant":
+    if isinstance(prompt, list) and _is_messages(prompt):
+        if len(prompt) > 1 and prompt[-1]["role"] == "assistant":
             plain["prompt"] = prompt[:-1]
             completion = _read_content(prompt[-1]) + completion
-    elif isinstance(completion, str) and isinstance(prompt, str) and opens_thought(prompt):
-        completion = completion if completion.lstrip().startswith("<think>") else f"<think>\n{completion}"
+    elif isinstance(prompt, str) and opens_thought(prompt) and not completion.lstrip().startswith("<think>"):
+        completion = f"<think>\n{completion}"
     return plain | {"completion": completion}
 
 
@@ -81,13 +83,17 @@ def _drop_fillers(value: Any) -> Any:
         return [_drop_fillers(member) for member in value]
     if not isinstance(value, dict):
         return value
+
     # A case with an input and only a null `output` expects its function to return None.
-    may_return_none = value.get("input") is not None and not any(value.get(name) is not None for name in _OUTPUT_FIELDS)
-    return {
-        name: member if name in _INPUT_FIELDS or name in _OUTPUT_FIELDS else _drop_fillers(member)
-        for name, member in value.items()
-        if not _is_null(member) or (name == "output" and may_return_none)
-    }
+    may_return_none = value.get("input") is not None and all(value.get(name) is None for name in _OUTPUT_FIELDS)
+    kept = {}
+    for name, member in value.items():
+        is_expected_result = name == "output" and may_return_none
+        if _is_null(member) and not is_expected_result:
+            continue
+        is_test_data = name in _INPUT_FIELDS or name in _OUTPUT_FIELDS
+        kept[name] = member if is_test_data else _drop_fillers(member)
+    return kept
 
 
 def _is_null(value: Any) -> bool:
@@ -100,13 +106,17 @@ def _is_messages(value: Any) -> bool:
 
 def _read_messages(messages: list[dict[str, Any]]) -> str:
     """Return the assistant's answer, with its tool calls written as a chat template would write them."""
-    turns = [
-        _read_content(message) + "".join(f"\n<tool_call>\n{to_json(call, default=str)}\n</tool_call>" for call in calls)
-        for message in messages
-        if message["role"] == "assistant"
-        for calls in [message.get("tool_calls") or filter(None, [message.get("function_call")])]
-    ]
-    return turns[0] if len(turns) == 1 else choose_final_turn([*map(remove_thoughts, turns)])
+    turns = [_read_content(message) + _format_calls(message) for message in messages if message["role"] == "assistant"]
+    if len(turns) == 1:
+        return turns[0]
+    return choose_final_turn([remove_thoughts(turn) for turn in turns])
+
+
+def _format_calls(message: dict[str, Any]) -> str:
+    calls = message.get("tool_calls") or []
+    if not calls and message.get("function_call"):  # OpenAI's older form
+        calls = [message["function_call"]]
+    return "".join(f"\n<tool_call>\n{to_json(call, default=str)}\n</tool_call>" for call in calls)
 
 
 def _read_content(message: dict[str, Any]) -> str:

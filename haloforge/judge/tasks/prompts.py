@@ -168,7 +168,8 @@ class UntestedRows:
         if task.has_checks:
             self._tested += 1
         elif not checks.says_no_tests(row):
-            (self._empty if task.origin.empty_field else self._missing).append(place)
+            group = self._empty if task.origin.empty_field else self._missing
+            group.append(place)
 
     def report(self, how: Literal["allow", "warn", "refuse"]) -> None:
         """Warn of the untested rows, or raise BadInput, as `how` says."""
@@ -178,9 +179,10 @@ class UntestedRows:
             return
 
         reason = "their tests are empty" if places == self._empty else "they have no tests, unlike the others"
+        total = self._tested + len(self._empty) + len(self._missing)
+        examples = ", ".join(places[:3]) + (", …" if len(places) > 3 else "")
         text = (
-            f"{self._path}: answers to {len(places)} of {self._tested + len(self._empty) + len(self._missing)} rows "
-            f"are only compiled, because {reason} ({', '.join(places[:3])}{', …' if len(places) > 3 else ''})"
+            f"{self._path}: answers to {len(places)} of {total} rows are only compiled, because {reason} ({examples})"
         )
         if how == "refuse":
             raise BadInput(
@@ -203,8 +205,10 @@ class UnknownKeys:
         cases = [case for case in tests if isinstance(case, Mapping)] if isinstance(tests, list) else []
         self._warn(place, unread, (*_OWN_FIELDS, *_ANSWER_FIELDS))
         self._warn(place, {key: None for case in cases for key in case}, checks.CASE_FIELDS)
+
         for read, other in _OVERRIDING_KEYS:
-            if row.get(read) and row.get(other) and row[read] != row[other] and (other, read) not in self._seen:
+            is_overridden = row.get(read) and row.get(other) and row[read] != row[other]
+            if is_overridden and (other, read) not in self._seen:
                 self._seen.add((other, read))
                 _log.warning("%s, %s and any like it: %r is read, and %r is not", self._path, place, read, other)
 
@@ -275,8 +279,12 @@ def _find_field_with_answer(row: Row) -> str:
         if ends_with_answer(parse_structure(row.get(name))):
             return name
 
-    answers = [row[name].strip() for name in ("completion", "response", "output") if isinstance(row.get(name), str)]
-    return "text" if str(row.get("text") or "").rstrip().endswith(tuple(filter(None, answers))) else ""
+    text = str(row.get("text") or "").rstrip()
+    for name in ("completion", "response", "output"):
+        answer = row[name].strip() if isinstance(row.get(name), str) else ""
+        if answer and text.endswith(answer):
+            return "text"
+    return ""
 
 
 def name_function(task: Task) -> Task:
@@ -319,11 +327,9 @@ def _parse_sql_row(row: Row, folder: Path) -> Task:
     without_sql = _parse_plain_row(sql_rows.remove_sql_fields(row), folder)
     task = sql_rows.add_sql_fields(without_sql, row, folder)
     # If the id was generated from the content, generate it again, now with the SQL fields.
-    return (
-        replace(task, id=compute_content_digest(task))
-        if without_sql.id == compute_content_digest(without_sql)
-        else task
-    )
+    if without_sql.id == compute_content_digest(without_sql):
+        return replace(task, id=compute_content_digest(task))
+    return task
 
 
 def _parse_question_only(row: Row, folder: Path, tests_kind: str) -> Task:
@@ -398,7 +404,8 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
         **({} if solution else checks.parse_checks(row, read_fields)),
     )
 
-    if not task.has_checks and (empty_field := checks.find_empty_field(original_row)):
+    empty_field = "" if task.has_checks else checks.find_empty_field(original_row)
+    if empty_field:
         task = replace(task, origin=replace(task.origin, empty_field=empty_field))
     if not task.checker:  # a checker replaces the comparison rule, and may have flags of its own
         rule = compare.find_rule(task)
@@ -477,7 +484,10 @@ def format_prompt_row(task: Task) -> Row:
         value = getattr(task, name)
         if value is not None:
             row[name] = value
-    row |= {name: value for name in ("graded_as", "in_process") if (value := getattr(task, name))}
+    if task.graded_as:
+        row["graded_as"] = task.graded_as
+    if task.in_process:
+        row["in_process"] = task.in_process
     if task.place:
         row["place"] = places.format_place(task.place)
     row |= image_files.format_image_fields(task) | sql_rows.format_sql_fields(task) | format_repair_fields(task)
@@ -485,7 +495,8 @@ def format_prompt_row(task: Task) -> Row:
     if task.is_scored:
         del row["tests_kind"]
         return task.metadata | row
-    return {**{k: v for k, v in task.metadata.items() if k not in _OWN_FIELDS}, **row}
+    extra_fields = {name: value for name, value in task.metadata.items() if name not in _OWN_FIELDS}
+    return extra_fields | row
 
 
 def write_prompts(path: str | Path, tasks: Iterable[Task]) -> None:

@@ -16,6 +16,8 @@ Line = tuple[int, list[str]]
 """The number of a row's first line, and its cells."""
 WORKBOOK_SUFFIXES = (".xlsx", ".xlsm", ".xls", ".ods")
 MAX_CELL_CHARACTERS = 1 << 30
+_HEAD_CHARACTERS = 1 << 16
+"""How much of a file's beginning is searched for its header and its delimiter."""
 
 
 def is_csv(path: Path) -> bool:
@@ -24,7 +26,8 @@ def is_csv(path: Path) -> bool:
 
 def read_csv_lines(text: str, delimiter: str, path: Path) -> Iterator[Line]:
     """Yield the non-empty rows. If the header has a space after each delimiter, such spaces are skipped in all rows."""
-    header = next((line for line in text[: 1 << 16].split("\n") if delimiter in line), "").rstrip()
+    first_lines = text[:_HEAD_CHARACTERS].split("\n")
+    header = next((line for line in first_lines if delimiter in line), "").rstrip()
     is_spaced = 0 < header.count(delimiter) == header.count(f"{delimiter} ")
     reader = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter, strict=True, skipinitialspace=is_spaced)
 
@@ -46,7 +49,7 @@ def detect_delimiter(text: str, path: Path, is_wanted: Callable[[str], bool] = l
     most cells.
     """
     csv.field_size_limit(MAX_CELL_CHARACTERS)
-    head = text[: 1 << 16]
+    head = text[:_HEAD_CHARACTERS]
 
     ratings = {}
     for delimiter in "\t,;":
@@ -54,23 +57,17 @@ def detect_delimiter(text: str, path: Path, is_wanted: Callable[[str], bool] = l
         widths = [*map(len, rows)]
         width = max(widths, key=widths.count, default=0)
         has_wanted_cell = any(any(map(is_wanted, row)) for row in rows if any(row[1:]))
-        fits_suffix = delimiter == "\t" and ".tsv" in path.name.lower()
-        used_width = width - all(not row[-1].strip() for row in rows)  # a semicolon may just end an SQL query
-        ratings[delimiter, width] = (
-            has_wanted_cell,
-            width > 1 and fits_suffix,
-            width > 1 and {*widths} == {width},
-            used_width,
-        )
+        fits_suffix = width > 1 and delimiter == "\t" and ".tsv" in path.name.lower()
+        is_rectangular = width > 1 and set(widths) == {width}
+        last_column_is_empty = all(not row[-1].strip() for row in rows)  # a semicolon may just end an SQL query
+        used_width = width - 1 if last_column_is_empty else width
+        ratings[delimiter, width] = (has_wanted_cell, fits_suffix, is_rectangular, used_width)
     return max(ratings, key=ratings.__getitem__)
 
 
 def read_workbook(path: Path) -> dict[str, list[Line]]:
     """Return the rows that are not empty, by the name of their sheet. A formula gives its stored value."""
     from python_calamine import CalamineError, CalamineWorkbook
-
-    def format_cell(value: object) -> str:
-        return str(int(value) if isinstance(value, float) and value.is_integer() else value)
 
     try:
         if zipfile.is_zipfile(path):
@@ -81,15 +78,31 @@ def read_workbook(path: Path) -> dict[str, list[Line]]:
     except (CalamineError, OSError, zipfile.BadZipFile) as e:
         raise BadInput(f"cannot read the workbook {path} ({e}); save it again, without a password, or as CSV") from e
 
-    lines = {name: enumerate(([*map(format_cell, row)] for row in rows), start=1) for name, rows in sheets.items()}
-    return {name: [line for line in sheet_lines if any(map(str.strip, line[1]))] for name, sheet_lines in lines.items()}
+    return {name: _list_sheet_lines(rows) for name, rows in sheets.items()}
+
+
+def _list_sheet_lines(rows: Sequence[Sequence[object]]) -> list[Line]:
+    lines = []
+    for number, row in enumerate(rows, start=1):
+        cells = [_format_cell(value) for value in row]
+        if any(map(str.strip, cells)):
+            lines.append((number, cells))
+    return lines
+
+
+def _format_cell(value: object) -> str:
+    if isinstance(value, float) and value.is_integer():  # workbooks store 7 as 7.0
+        return str(int(value))
+    return str(value)
 
 
 def parse_headings(line: Line, path: Path) -> list[str]:
     """Return the headings as names of fields. Raises BadInput if two are the same."""
-    names = [re.sub(r"[\s-]+", "_", cell.strip().lower()) for cell in line[1]]
-    if duplicate := next((name for name in names if name and names.count(name) > 1), ""):
-        raise BadInput(f"{path}, line {line[0]}: the header names {duplicate!r} twice")
+    number, cells = line
+    names = [re.sub(r"[\s-]+", "_", cell.strip().lower()) for cell in cells]
+    for name in names:
+        if name and names.count(name) > 1:
+            raise BadInput(f"{path}, line {number}: the header names {name!r} twice")
     return names
 
 

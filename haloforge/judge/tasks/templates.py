@@ -60,12 +60,15 @@ def unwrap_prompt(text: str) -> tuple[Turn, ...]:
         may_have_system = (
             header == _FALCON_TURN_HEADER or start[0].strip() or preamble.startswith("Below is an instruction")
         )
-        if "user" not in roles or (preamble.strip() and not may_have_system) or ("###" in header and len(roles) < 2):
+        has_stray_preamble = preamble.strip() and not may_have_system
+        is_lone_heading = "###" in header and len(roles) < 2
+        if "user" not in roles or has_stray_preamble or is_lone_heading:
             continue
 
         turns = [Turn("system", preamble.strip())] if preamble.strip() else []
         for role, content in zip(roles, parts[1::2], strict=True):
-            if role == "user" and (system_and_user := _LLAMA_2_SYSTEM_PROMPT.match(content)):
+            system_and_user = _LLAMA_2_SYSTEM_PROMPT.match(content)
+            if role == "user" and system_and_user:
                 turns.append(Turn("system", system_and_user[1].strip()))
                 content = system_and_user[2]
             turns.append(Turn(role, remove_end_mark(content).strip()))

@@ -14,7 +14,6 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Case, Checker
 from haloforge.judge.answers.assemble import assemble_program
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_task, read_prompts
-from haloforge.judge.tasks.shapes import cases
 from haloforge.judge.verifiers import get_verifier
 from tests.support.own_programs import run
 
@@ -111,7 +110,7 @@ def test_packed_tests_are_never_unpickled(monkeypatch):
 
 
 def test_what_unpacks_to_too_much_is_refused(monkeypatch):
-    monkeypatch.setattr(cases, "UNPACKED_BYTES", 1 << 20)
+    monkeypatch.setattr("haloforge.judge.tasks.shapes.packed.MAX_UNPACKED_BYTES", 1 << 20)
     bomb = base64.b64encode(zlib.compress(pickle.dumps(" " * (2 << 20)))).decode()
     with pytest.raises(BadInput, match="unpacks to more than"):
         parse_task(live(private_test_cases=bomb))

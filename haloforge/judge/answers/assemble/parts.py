@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 
 from haloforge.core.records import Task
 from haloforge.judge.answers.extract import extract_code, find_fenced_blocks, remove_thoughts
@@ -114,9 +115,8 @@ class Assembly:
 
         mask = self.mask(self.prompt.tests)
         test_functions = {find_function_name(item, self.language) for item in self.items(mask)}
-        return tuple(
-            sorted(set(_PLAIN_CALL.findall(mask)) - _IGNORED_CALLS - {name for name in test_functions if name})
-        )
+        called = set(_PLAIN_CALL.findall(mask)) - _IGNORED_CALLS
+        return tuple(sorted(called.difference(test_functions)))
 
     def find_open_prompt(self) -> OpenPrompt | None:
         """Find the prompt's code that ends in an unfinished function, or return None.
@@ -125,7 +125,8 @@ class Assembly:
         """
         masks = [(code, self._mask_go_empty_types(self.mask(code)).rstrip()) for code in list_prompt_codes(self.prompt)]
         for code, mask in masks:
-            if mask.endswith("{") and (name := self._find_function_of_brace(mask, len(mask) - 1)):
+            name = self._find_function_of_brace(mask, len(mask) - 1) if mask.endswith("{") else None
+            if name:
                 return OpenPrompt(code, find_open_scopes(mask), name)
 
         # No code ends in a function's opening brace, so look for a signature without one.
@@ -134,23 +135,22 @@ class Assembly:
     def _open_signature(self, code: str, mask: str) -> OpenPrompt | None:
         """If `code` ends in the signature or prototype of a tested function, return it with `{` appended."""
         head = mask.removesuffix(";").rstrip()
+        if not _SIGNATURE_END.search(head[-200:]):
+            return None
         with_brace = f"{head} {{"
-        name = (
-            self._find_function_of_brace(with_brace, len(with_brace) - 1)
-            if _SIGNATURE_END.search(head[-200:])
-            else None
-        )
+        name = self._find_function_of_brace(with_brace, len(with_brace) - 1)
         if name is None or name not in find_identifiers(f"{self.prompt.entry_point} {self.prompt.tests}"):
             return None
 
         # Reject an example call, which has no return type before the name, and a sentence that names the function.
-        line = head[head.rfind("\n", 0, head.rfind(name)) + 1 :].partition("\n")[0]
+        line_start = head.rfind("\n", 0, head.rfind(name)) + 1
+        line = head[line_start:].partition("\n")[0]
         looks_declared = SYNTAX[self.language].function or re.search(rf"[\w>*&\]]\s*\b{re.escape(name)}\s*[(<]", head)
         if not looks_declared or _SENTENCE_START.match(line):
             return None
-        return OpenPrompt(
-            f"{code[: len(head)]} {{{code[len(mask) :]}", find_open_scopes(with_brace), name, has_brace=False
-        )
+
+        opened_code = code[: len(head)] + " {" + code[len(mask) :]
+        return OpenPrompt(opened_code, find_open_scopes(with_brace), name, has_brace=False)
 
     def defines(self, code: str, name: str) -> bool:
         """Whether `code` defines a function of that name, at any depth."""
@@ -184,13 +184,15 @@ class Assembly:
         Args:
             closes: the number of scopes that the tests close.
         """
-        scopes = {
-            item: (enclosing, scope[0]) for item, enclosing in self.walk(code) if (scope := find_scope_name(item))
-        }
-        namespaces = {item for item, (_, kind) in scopes.items() if kind == "namespace"}
-        classes = [
-            item for item, (enclosing, _) in scopes.items() if item not in namespaces and {*enclosing} <= namespaces
-        ]
+        namespaces = set()
+        scopes_around_class = {}
+        for item, enclosing in self.walk(code):
+            scope = find_scope_name(item)
+            if scope and scope[0] == "namespace":
+                namespaces.add(item)
+            elif scope:
+                scopes_around_class[item] = enclosing
+        classes = [item for item, enclosing in scopes_around_class.items() if namespaces.issuperset(enclosing)]
 
         def holds_entry_point(item: Declaration) -> bool:
             return any(self.defines(code[item.start : item.end], name) for name in self.names)
@@ -199,7 +201,7 @@ class Assembly:
         target_class = next(iter(entry_classes or classes), None)
         if target_class is None or not target_class.closed:
             return code
-        enclosing, _ = scopes[target_class]
+        enclosing = scopes_around_class[target_class]
         if len(enclosing) < closes - 1:
             return code
 
@@ -225,9 +227,8 @@ class Assembly:
         if open_prompt is None:
             return self._close(code, still_open, int(self.is_left_open))
 
-        if not self._is_body(code, open_prompt) and any(
-            self.defines(code, name) for name in (open_prompt.name, *self.names)
-        ):
+        names = (open_prompt.name, *self.names)
+        if not self._is_body(code, open_prompt) and any(self.defines(code, name) for name in names):
             # The answer defines the function itself. Its last brace may be missing, because evaluation harnesses cut
             # the text before that stop string. A closed Markdown fence shows that the text was not cut.
             may_be_truncated = self.is_left_open or not remove_thoughts(raw).rstrip().endswith(("```", "~~~"))
@@ -271,7 +272,9 @@ class Assembly:
         end = find_closing_bracket(mask, open_prompt.scopes[-1], len(mask)) + 1 - len(open_prompt.code)
         body = text[:end]
         rest = text[end:]
-        return body + ("\n" + self._trim_trailing_code(body, extract_code(rest).code) if rest.strip() else rest)
+        if not rest.strip():
+            return text
+        return body + "\n" + self._trim_trailing_code(body, extract_code(rest).code)
 
     def _remove_opening_brace(self, body: str, open_prompt: OpenPrompt) -> str:
         """Remove the function's opening brace if the body starts with it.
@@ -284,7 +287,9 @@ class Assembly:
         if not mask.startswith("{", brace):
             return body
         is_whole_body = not mask[find_closing_bracket(mask, brace, len(mask)) + 1 :].strip()
-        return body[:brace] + body[brace + 1 :] if is_whole_body or not open_prompt.has_brace else body
+        if is_whole_body or not open_prompt.has_brace:
+            return body[:brace] + body[brace + 1 :]
+        return body
 
     def _trim_trailing_code(self, body: str, rest: str) -> str:
         """Return the code that a base model wrote after the function's body, without a truncated last declaration.
@@ -313,7 +318,7 @@ def remove_function_end(task: Task, language: str) -> tuple[Task, bool]:
     if end is None:
         return task, task.graded_as == "MultiPL-E"  # MultiPL-E's reader has already removed the brace
 
-    assembly = Assembly(task, language, (), False)
+    assembly = Assembly(task, language, names=(), as_it_stands=False)
     open_prompt = assembly.find_open_prompt()
     if open_prompt and -count_open_braces(assembly.mask(task.tests)) < len(open_prompt.scopes):
         return task, False  # the tests close only the class
@@ -352,16 +357,15 @@ def add_needed(code: str, prompt: str, name: str, tests: str, language: str) -> 
     """
     answer_decls = list_declared(code, language)
     test_decls = list_declared(tests, language)
-    prompt_scopes = [
-        scope[:index] for scope, index in _find_scopes(list_declared(prompt, language, skips_prose=True), name)
-    ]
+    prompt_top_level = list_declared(prompt, language, skips_prose=True)
+    prompt_scopes = [scope[:index] for scope, index in _find_scopes(prompt_top_level, name)]
     answer_scopes = _find_scopes(answer_decls, name) or [(answer_decls, 0)]
 
-    other_answer_decls = [
-        declaration for scope, index in answer_scopes for declaration in (*scope[:index], *scope[index + 1 :])
-    ]
+    other_answer_decls: list[Declared] = []
+    for scope, index in answer_scopes:
+        other_answer_decls += [*scope[:index], *scope[index + 1 :]]
     used = list_uses(answer_decls) | (list_uses(test_decls) - list_names(test_decls))
-    prompt_decls = [declaration for scope in prompt_scopes for declaration in scope if not declaration.is_idle]
+    prompt_decls = [declaration for declaration in chain(*prompt_scopes) if not declaration.is_idle]
     needed = choose_needed(prompt_decls, used, other_answer_decls, name, "main", "Main")
 
     additions = []
@@ -430,6 +434,7 @@ def _find_scopes(scope: Sequence[Declared], name: str) -> list[tuple[Sequence[De
     Each comes with the index of its member that is the function or contains it.
     """
     for index in reversed(range(len(scope))):
-        if (inner_scopes := _find_scopes(scope[index].members, name)) or name in scope[index].names:
+        inner_scopes = _find_scopes(scope[index].members, name)
+        if inner_scopes or name in scope[index].names:
             return [(scope, index), *inner_scopes]
     return []

@@ -25,8 +25,8 @@ from haloforge.judge.tasks.fields import read_bool_field
 from haloforge.judge.tasks.files import Row, parse_structure
 from haloforge.judge.tasks.messages import is_conversation
 from haloforge.judge.tasks.shapes import cases, functions, image_questions, image_sets
-from haloforge.judge.tasks.shapes.cases import unpack_json
 from haloforge.judge.tasks.shapes.common import add_starter, drop_fields, has_fields, parse_limits, read_text_field
+from haloforge.judge.tasks.shapes.packed import unpack_json
 
 _log = logging.getLogger(__name__)
 
@@ -84,7 +84,9 @@ def translate_row(row: Row, shape: RowFormat | None) -> Row:
     Raises:
         BadInput: the row matches a known dataset, but is malformed or cannot be checked.
     """
-    if shape := shape or next((form for form in _TEST_FORMATS if form.matches(row)), None):
+    if shape is None:
+        shape = next((form for form in _TEST_FORMATS if form.matches(row)), None)
+    if shape:
         try:
             row = {**row, **shape.translate(row)}
         except (KeyError, TypeError, AttributeError, IndexError, ValueError) as e:
@@ -114,7 +116,10 @@ def _add_question(row: Row) -> Row:
     if row.get("prompt") or row.get("text"):
         return row
     name = next((name for name in _QUESTION_FIELDS if row.get(name)), None)
-    return {**{key: value for key, value in row.items() if key != name}, "prompt": row[name]} if name else row
+    if name is None:
+        return row
+    other_fields = {key: value for key, value in row.items() if key != name}
+    return other_fields | {"prompt": row[name]}
 
 
 def _has_foreign_tests(row: Row) -> bool:
@@ -127,12 +132,20 @@ def _has_foreign_tests(row: Row) -> bool:
     return isinstance(tests, Mapping) and bool({"inputs", "input", "stdin"} & {*tests})
 
 
+def _read_foreign_tests(row: Row) -> Row:
+    tests = row.get("tests") or row.get("test_cases")
+    return drop_fields("test_cases") | cases.parse_checks(tests, "tests", starter=str(row.get("prompt") or ""))
+
+
 def _has_benchmark_id(row: Row) -> bool:
     """Whether the row's id is a benchmark's, such as "HumanEval/3", "Mbpp/7", or "CPP/0" as in HumanEval-X."""
     name = str(row.get("task_id", row.get("name")))
-    prefix = re.match(r"([A-Za-z]+)[/_]\d", name)
-    is_language = prefix and prefix[1][0].isupper() and parse_language(prefix[1])
-    return bool(is_language or (prefix and prefix[1] in ("HumanEval", "Mbpp", "mbpp", "BigCodeBench")))
+    match = re.match(r"([A-Za-z]+)[/_]\d", name)
+    if not match:
+        return False
+    prefix = match[1]
+    is_language = prefix[0].isupper() and bool(parse_language(prefix))
+    return is_language or prefix in ("HumanEval", "Mbpp", "mbpp", "BigCodeBench")
 
 
 def read_path(row: Row, path: str) -> Any:
@@ -146,9 +159,10 @@ def read_path(row: Row, path: str) -> Any:
 
 def is_of_set(profile: Profile, row: Row) -> bool:
     """Whether the row has all fields of one of the profile's `marks`, and matches all its `where` patterns."""
-    return any(all(read_path(row, path) is not None for path in mark.split()) for mark in profile.marks) and all(
-        re.fullmatch(pattern, str(row.get(name))) for name, pattern in profile.where.items()
-    )
+    for mark in profile.marks:
+        if all(read_path(row, path) is not None for path in mark.split()):
+            return all(re.fullmatch(pattern, str(row.get(name))) for name, pattern in profile.where.items())
+    return False
 
 
 def translate_set_row(profile: Profile, row: Row) -> Row:
@@ -174,7 +188,8 @@ def translate_set_row(profile: Profile, row: Row) -> Row:
     if profile.tests:
         starter = read_text_field(row, "starter_code")
         changes |= _read_tests(profile, row, starter or str(question)) | drop_fields("starter_code")
-        changes |= {} if profile.time_limit_s else parse_limits(row)  # a profile's own limit replaces the row's
+        if not profile.time_limit_s:  # a profile's own limit replaces the row's
+            changes |= parse_limits(row)
         changes["prompt"] = add_starter(question, starter) if isinstance(question, str) else question
     if profile.time_limit_s and "time_limit_s" not in row:
         changes["time_limit_s"] = profile.time_limit_s
@@ -184,11 +199,12 @@ def translate_set_row(profile: Profile, row: Row) -> Row:
 
 
 def _read_tests(profile: Profile, row: Row, starter: str) -> Row:
-    groups = {path: value for path in profile.tests if (value := read_path(row, path))}
+    values = {path: read_path(row, path) for path in profile.tests}
+    groups = {path: value for path, value in values.items() if value}
     if len(profile.tests) > 1:
-        all_cases = [
-            case for path, value in groups.items() for case in cases.list_cases(unpack_json(value, path), path)
-        ]
+        all_cases = []
+        for path, value in groups.items():
+            all_cases += cases.list_cases(unpack_json(value, path), path)
         groups = {"tests": all_cases}
 
     name, tests = next(iter(groups.items()), ("tests", []))
@@ -247,13 +263,6 @@ ROW_FORMATS = (
 _TEST_FORMATS = (
     RowFormat("verl", has_fields("reward_model"), cases.read_reward_model),
     RowFormat("a test case", lambda row: not has_fields("tests")(row) and cases.has_cases(row), cases.cases_in_the_row),
-    RowFormat(
-        "inputs and outputs",
-        _has_foreign_tests,
-        lambda row: {
-            **drop_fields("test_cases"),
-            **cases.parse_checks(row.get("tests") or row.get("test_cases"), "tests", str(row.get("prompt") or "")),
-        },
-    ),
+    RowFormat("inputs and outputs", _has_foreign_tests, _read_foreign_tests),
 )
 """Test formats that belong to no particular dataset."""

@@ -1,16 +1,10 @@
-"""Reads tests made of inputs and expected outputs, for a program or a Python function, in datasets' usual formats.
-
-LiveCodeBench packs its tests as base64 of zlib of a pickled string. Nothing is ever unpickled.
-"""
+"""Reads tests made of inputs and expected outputs, for a program or a Python function, in datasets' usual formats."""
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import math
-import pickletools
 import re
-import zlib
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
@@ -31,8 +25,6 @@ _CALL_TEST_TYPES = ("functional", "function_call", "call_based")
 _CODE = re.compile(r"\bassert|\bmain\s*\(|\btest|\bcheck\s*\(", re.I)
 """A text counts as test code only if this matches in it."""
 _NUMBER_KEY = re.compile(r"-?(?:0|[1-9]\d*)")
-UNPACKED_BYTES = 512 << 20
-"""The size limit of a row's packed tests after decompression."""
 
 
 def parse_checks(
@@ -137,7 +129,9 @@ def list_cases(value: Any, name: str) -> list[Row]:
 def _format_stdio_cases(cases: list[Row]) -> Row:
     """Return the test fields for cases that give a program its input and compare its output."""
     label_keys = ("type", "testtype", "fn_name")
-    stdio_cases = [{key: join_lines(value) for key, value in case.items() if key not in label_keys} for case in cases]
+    stdio_cases = []
+    for case in cases:
+        stdio_cases.append({key: join_lines(value) for key, value in case.items() if key not in label_keys})
     return {"tests": stdio_cases, "tests_kind": "stdio" if stdio_cases else None}
 
 
@@ -151,9 +145,7 @@ def format_calls(name: str, inputs: list[Any], outputs: list[Any], starter: str,
 
     if all(isinstance(arguments, str) for arguments in inputs):
         with contextlib.suppress(ValueError):  # if any string is not JSON, all stay strings
-            parsed_inputs = [
-                [from_json(line) for line in arguments.split("\n") if line.strip()] for arguments in inputs
-            ]
+            parsed_inputs = [_parse_json_lines(arguments) for arguments in inputs]
             outputs = [from_json(expected) if isinstance(expected, str) else expected for expected in outputs]
             inputs = parsed_inputs
 
@@ -166,6 +158,10 @@ def format_calls(name: str, inputs: list[Any], outputs: list[Any], starter: str,
 
     helper = _PLAIN if rule.tuple_levels is None else _PLAIN_TO_A_DEPTH
     return {"tests": "\n".join([helper, *asserts]), "tests_kind": "python", "entry_point": name, "language": "python"}
+
+
+def _parse_json_lines(text: str) -> list[Any]:
+    return [from_json(line) for line in text.split("\n") if line.strip()]
 
 
 def _write_assert(callee: str, case_input: Any, expected: Any, rule: CallRule) -> str:
@@ -245,9 +241,8 @@ def codeforces(row: Row) -> Row:
 
     parts = [read_text_field(row, "title"), read_text_field(row, "description")]
     parts += [f"{title}\n{row[key]}" for key, title in _SECTIONS.items() if row.get(key)]
-    parts += [
-        f"Example\nInput\n{example['input']}\nOutput\n{example['output']}" for example in row.get("examples") or []
-    ]
+    for example in row.get("examples") or []:
+        parts.append(f"Example\nInput\n{example['input']}\nOutput\n{example['output']}")
 
     question = row["prompt"] or "\n\n".join(part.strip() for part in parts if part)
     checker = row.get("generated_checker")
@@ -304,43 +299,3 @@ def has_cases(row: Row) -> bool:
 def _find_list_fields(row: Row) -> tuple[str, str] | None:
     """Return the names of the row's list of inputs and its list of outputs, if it has both."""
     return next(((inputs, outputs) for inputs, outputs in _LIST_FIELDS if row.get(inputs) and row.get(outputs)), None)
-
-
-def unpack_json(value: Any, name: str) -> Any:
-    """Unpack base64 of zlib of a pickled string. Plain JSON is returned unchanged."""
-    if not isinstance(value, str) or value.lstrip()[:1] in ("[", "{", ""):
-        return value
-    try:
-        packed = base64.b64decode(value, validate=True)
-        unpacker = zlib.decompressobj()
-        data = unpacker.decompress(packed, UNPACKED_BYTES)
-    except (zlib.error, ValueError) as e:
-        raise BadInput(f"{name} is neither JSON nor base64 of zlib ({e})") from e
-
-    if unpacker.unconsumed_tail or not unpacker.eof:
-        raise BadInput(f"{name} is cut off, or unpacks to more than {UNPACKED_BYTES >> 20} MiB")
-    return read_pickled_text(data, name)
-
-
-_TEXT_OPCODES = {"BINUNICODE", "SHORT_BINUNICODE", "BINUNICODE8", "UNICODE"}
-_HARMLESS_OPCODES = {"PROTO", "FRAME", "MEMOIZE", "PUT", "BINPUT", "LONG_BINPUT", "STOP"}
-
-
-def read_pickled_text(data: bytes, name: str) -> str:
-    """Return the string in a pickle that holds one string and nothing else. The opcodes are read, never executed.
-
-    Raises:
-        BadInput: the pickle holds anything else.
-    """
-    texts: list[str] = []
-    try:
-        for opcode, argument, _ in pickletools.genops(data):
-            if opcode.name in _TEXT_OPCODES:
-                texts.append(str(argument))
-            elif opcode.name not in _HARMLESS_OPCODES:
-                raise BadInput(f"{name} holds a pickle with {opcode.name}; only a plain text is read from a pickle")
-    except (ValueError, IndexError, UnicodeDecodeError) as e:
-        raise BadInput(f"{name} is not a pickled text: {e}") from e
-    if len(texts) != 1:
-        raise BadInput(f"{name} holds a pickle with {len(texts)} texts; expected one")
-    return texts[0]

@@ -99,7 +99,8 @@ def task_fields(data_source: str, ground_truth: Any, extra_info: Mapping[str, An
     verl_row = {**extra, "data_source": data_source, "reward_model": {"ground_truth": ground_truth}}
     if find_set_format(verl_row):
         return verl_row
-    if not extra.get("language") and (answers := read_ground_truth(ground_truth)):
+    answers = () if extra.get("language") else read_ground_truth(ground_truth)
+    if answers:
         return {**extra, "answers": list(answers), "metric": MATH}
     return {**extra, "tests": ground_truth}
 

@@ -190,7 +190,11 @@ class StoresByNode:
 
     def find(self, answer: Answer) -> VerifyResult | None:
         self._open_new_stores()
-        return next((result for _, store in self._stores if (result := store.find(answer)) is not None), None)
+        for _, store in self._stores:
+            result = store.find(answer)
+            if result is not None:
+                return result
+        return None
 
     def add(self, answer: Answer, result: VerifyResult) -> None:
         self._open_new_stores()

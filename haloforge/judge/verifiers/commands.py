@@ -101,7 +101,8 @@ class SubprocessVerifier(Verifier):
             argv = ["/bin/sh", "-c", command.replace(FILE_MARK, shlex.quote(name))]
             outcome = retry_if_idle(lambda: sandbox.run(argv))
         cannot_run = outcome.exit_code in (126, 127)  # the shell's codes; a sample may use them too
-        if cannot_run and (error := self._explain_missing_program()):
+        error = self._explain_missing_program() if cannot_run else ""
+        if error:
             raise SandboxFault(error)
 
         trial = Trial(answer.task, program, total=1, cpu_s=outcome.cpu_s, trust="custom", level=outcome.level)

@@ -173,8 +173,10 @@ def collect_code(kind: str, arguments: Mapping[str, Any]) -> dict[str, CustomCod
         BadInput: the code is larger than MAX_CODE_BYTES.
     """
     code_by_place: dict[str, CustomCode] = {}
-    if is_custom(kind) and (code := _read_code(_split_name(kind)[0])):
-        code_by_place[_split_name(kind)[0]] = code
+    if is_custom(kind):
+        place = _split_name(kind)[0]
+        if code := _read_code(place):
+            code_by_place[place] = code
     for stage in arguments.get("stages") or ():
         if isinstance(stage, Mapping):
             code_by_place |= collect_code(_name_stage(stage), stage.get("args") or {})

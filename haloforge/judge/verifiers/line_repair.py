@@ -66,11 +66,12 @@ class LineRepairVerifier(Verifier):
         code = remove_comments(answer.text if answer.as_it_stands else extract_line(answer.text)).strip()
         outcome = self.compile(repair.replace_line(code))
         messages = outcome.stderr.decode(errors="replace")
+        objection = find_objection(repair, code, messages) if outcome.ok and self.small_edit else ""
 
         if not outcome.ok:
             status = COMPILE_ERROR
             details = "does not compile"
-        elif self.small_edit and (objection := find_objection(repair, code, messages)):
+        elif objection:
             status = WRONG_ANSWER
             details = f"compiles, but {objection}"
         else:

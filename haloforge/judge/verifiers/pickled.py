@@ -136,8 +136,11 @@ def _list_parts(value: Any, own_modules: set[str], plain_only: bool) -> Iterable
 
 
 def _list_names(code: CodeType) -> list[str]:
-    nested = (name for constant in code.co_consts if isinstance(constant, CodeType) for name in _list_names(constant))
-    return [*code.co_names, *nested]
+    names = list(code.co_names)
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            names += _list_names(constant)
+    return names
 
 
 def load_verifier(module: str, pickled: str) -> type[Verifier]:
@@ -162,7 +165,9 @@ def _list_defining_modules(verifier: Any) -> set[str]:
 def _list_own_modules(verifier: Any) -> list[ModuleType]:
     """List the loaded modules that are next to the user's script and not installed, so that actors lack them."""
     defining_files = [getattr(sys.modules.get(name), "__file__", None) for name in _list_defining_modules(verifier)]
-    roots = {Path.cwd(), Path(os.path.abspath(sys.path[0])), *(Path(file).parent for file in defining_files if file)}
+    roots = {Path.cwd(), Path(os.path.abspath(sys.path[0]))}
+    roots |= {Path(file).parent for file in defining_files if file}
+
     local_modules = []
     for name, module in list(sys.modules.items()):
         file = vars(module).get("__file__") if isinstance(module, ModuleType) else None
@@ -170,6 +175,9 @@ def _list_own_modules(verifier: Any) -> list[ModuleType]:
             continue
         is_installed = {"site-packages", "dist-packages"} & {*Path(file).parts}
         is_standard = name.partition(".")[0] in sys.stdlib_module_names
-        if name == module.__name__ and not is_installed and not is_standard and roots & {*Path(file).parents}:
+        is_alias = name != module.__name__
+        if is_installed or is_standard or is_alias:
+            continue
+        if roots.intersection(Path(file).parents):
             local_modules.append(module)
     return local_modules

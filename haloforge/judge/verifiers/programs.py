@@ -261,7 +261,7 @@ class ProgramVerifier(Verifier):
         refuse_answers(self.name, prompts)
         prompts = self._projects.check(prompts, self.rows)
 
-        task_checkers = {checker for task in prompts if (checker := self.checker(task))}
+        task_checkers = {checker for checker in map(self.checker, prompts) if checker}
         with ThreadPoolExecutor(self.max_workers) as pool:  # build the checkers in parallel; `refusal` reuses them
             list(pool.map(lambda checker: checkers.explain_refusal(checker, self.box, self.mounts), task_checkers))
 

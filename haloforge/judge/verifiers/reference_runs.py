@@ -59,7 +59,11 @@ def run_reference_once(verifier: Verifier, key: tuple[object, ...], run: Callabl
 
         # There is no usable record. Other processes wait for the lock while the reference runs.
         record, worked = run()
-        if file and worked and len(text := json.dumps({"record": record})) <= MAX_RECORD_BYTES:
+        if not file or not worked:
+            return record
+
+        text = json.dumps({"record": record})
+        if len(text) <= MAX_RECORD_BYTES:
             with suppress(OSError):
                 file.truncate(0)
                 file.write(text.encode())

@@ -189,7 +189,8 @@ class WindowsMachine:
 
         names = self._sftp("ls -1\n", self.scratch).split()
         for name in names:
-            if (match := _FOLDER_NAME.fullmatch(name.rpartition("/")[2])) and _is_stale(match):
+            match = _FOLDER_NAME.fullmatch(name.rpartition("/")[2])
+            if match and _is_stale(match):
                 self.remove(match[0])
 
     def _remedy(self, text: str) -> str:

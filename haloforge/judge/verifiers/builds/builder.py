@@ -95,13 +95,16 @@ class Builder:
         built = BuildResult(run=build.run)
         sources = {**build.files, **unit.files}
         files: Mapping[str, str | bytes] = sources
-        preamble, server = (None, None) if commands else (build.preamble, build.resident)
+        preamble = None if commands else build.preamble
+        server = None if commands else build.resident
         commands = commands or build.commands
 
         # A compile server, if there is one, does the build in place of the commands.
-        if server and not self._warn and (server_files := self._ask_compile_server(server, sources, built)) is not None:
-            commands = ()
-            files = server_files
+        if server and not self._warn:
+            server_files = self._ask_compile_server(server, sources, built)
+            if server_files is not None:
+                commands = ()
+                files = server_files
 
         preamble = self.headers.ready(preamble, open_sandbox)
         with open_build_sandbox(language, build, files, open_sandbox, self.limits) as build_sandbox:
@@ -186,7 +189,10 @@ def open_build_sandbox(
 
 def check_toolchain(language: Language, open_sandbox: OpenSandbox, limits: Limits) -> None:
     """Raise SandboxFault if the toolchain cannot build the smallest program, MissingTool if it is absent."""
-    if language.smallest and (message := _try_program(language, language.smallest, "", open_sandbox, limits)):
+    if not language.smallest:
+        return
+    message = _try_program(language, language.smallest, "", open_sandbox, limits)
+    if message:
         raise SandboxFault(f"{language.tools[0]} is broken on this node: {message}")
 
 

@@ -6,19 +6,34 @@ from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.verifiers.builds import Language
 from haloforge.judge.verifiers.toolchain import read_versions
 
-LANGUAGE_ROWS: dict[str, dict[str, Language]] = {
-    name: rows
-    for language in LANGUAGES.values()
-    if language.toolchains
-    for name, rows in language.load(language.toolchains).items()
-}
+
+def _load_toolchains() -> dict[str, dict[str, Language]]:
+    toolchains: dict[str, dict[str, Language]] = {}
+    for language in LANGUAGES.values():
+        if language.toolchains:
+            toolchains.update(language.load(language.toolchains))
+    return toolchains
+
+
+def _choose_default_rows() -> dict[str, Language]:
+    defaults: dict[str, Language] = {}
+    for name in LANGUAGES:
+        for rows in LANGUAGE_ROWS.values():
+            if name in rows:
+                defaults.setdefault(name, rows[name])
+    return defaults
+
+
+LANGUAGE_ROWS = _load_toolchains()
 """Toolchain → language → row."""
-EVERY_LANGUAGE: dict[str, Language] = {
-    name: found[0] for name in LANGUAGES if (found := [rows[name] for rows in LANGUAGE_ROWS.values() if name in rows])
-}
+EVERY_LANGUAGE = _choose_default_rows()
 """Language → the row of its first toolchain, for verifiers that judge any language."""
 
 
 def read_tool_versions() -> dict[str, str]:
     """Return the version of every language tool that is installed here."""
-    return read_versions(tool for rows in LANGUAGE_ROWS.values() for row in rows.values() for tool in row.tools)
+    tools: list[str] = []
+    for rows in LANGUAGE_ROWS.values():
+        for row in rows.values():
+            tools += row.tools
+    return read_versions(tools)

@@ -73,13 +73,12 @@ class MathVerifier(Verifier):
         final, (is_right, cpu_s, remark) = self._compare(answer, task.solution.answers)
 
         expected_text = " or ".join(repr(make_printable(expected, 80)) for expected in task.solution.answers[:3])
+        difference = f"the answer is {make_printable(final, 80)!r}; right is {expected_text}{remark}"
         reply = answer.text if answer.as_it_stands else remove_thoughts(answer.text)
         return VerifyResult(
             success=is_right,
             reward=float(is_right),
-            details="right"
-            if is_right
-            else f"the answer is {make_printable(final, 80)!r}; right is {expected_text}{remark}",
+            details="right" if is_right else difference,
             metadata={"answer": make_printable(final)},
             status=r.PASSED if is_right else r.WRONG_ANSWER,
             passed=int(is_right),
@@ -111,7 +110,8 @@ class MathVerifier(Verifier):
         # texts, an extra line makes the answer a different text.
         final = extracted.text
         may_show_work = formulas or any(map(words.is_in_words, accepted))
-        if not extracted.is_marked or (may_show_work and "\n" in final and "\\begin{" not in final):
+        has_several_lines = "\n" in final and "\\begin{" not in final
+        if not extracted.is_marked or (may_show_work and has_several_lines):
             max_length = max(MAX_ANSWER_CHARACTERS, *(2 * len(expected) for expected in accepted))
             final = words.find_last_line(final[-max_length:], bool(formulas))
         if formulas:
@@ -129,8 +129,11 @@ class MathVerifier(Verifier):
         formulas = [formula for formula in formulas if not differs_plainly(unlabelled, formula, task.text)]
         if not formulas or not final:
             return final, _Comparison(is_right=False)
+        candidates = [options.get(words.find_choice(final, options), unlabelled)]
+        if extracted.boxed:
+            candidates.append(extracted.boxed)
         request = {
-            "answers": [options.get(words.find_choice(final, options), unlabelled), *filter(None, [extracted.boxed])],
+            "answers": candidates,
             "expected": [[formula, kinds.is_sequence(formula, task.text)] for formula in formulas],
             "is_marked": extracted.is_marked or unlabelled != final,
             "question": task.text[-MAX_ANSWER_CHARACTERS:],

@@ -53,10 +53,11 @@ def _is_other_hexadecimal(given: str, expected: str) -> bool:
 
 def _has_other_unit(given: str, expected: str) -> bool:
     """Whether both numbers have a unit, and neither unit abbreviates the other. math-verify ignores units."""
-    units = [match[1].lower() for text in (given, expected) if (match := _QUANTITY.fullmatch(text))]
-    if len(units) < 2:
+    given_quantity = _QUANTITY.fullmatch(given)
+    expected_quantity = _QUANTITY.fullmatch(expected)
+    if not given_quantity or not expected_quantity:
         return False
-    short, long = sorted(units, key=len)
+    short, long = sorted([given_quantity[1].lower(), expected_quantity[1].lower()], key=len)
     return not re.match(".*?".join(short.removesuffix("s")), long)
 
 
@@ -73,4 +74,7 @@ def _is_reordered(given: str, expected: str) -> bool:
 
 def _can_be_reduced(given: str) -> bool:
     fraction = _FRACTION.fullmatch(given)
-    return bool(fraction and math.gcd(*(int(part) for part in fraction.groups() if part)) > 1)
+    if not fraction:
+        return False
+    numerator, denominator = (int(part) for part in fraction.groups() if part)
+    return math.gcd(numerator, denominator) > 1

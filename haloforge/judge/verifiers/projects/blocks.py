@@ -46,21 +46,24 @@ def choose_code(reply: str, task: Task, source: str, find_body: Callable[[str], 
     site = _Site(task, source, find_body)
     text = _DIFF.sub(lambda diff: f"```\n{_apply_diff(diff[1])}\n```", remove_thoughts(reply))
     tags = (*list_family(site.language), "")
-    blocks = [
-        block for block in find_fenced_blocks(text, site.language) if block.language in tags and block.code.strip()
-    ]
+    fenced = find_fenced_blocks(text, site.language)
+    blocks = [block for block in fenced if block.language in tags and block.code.strip()]
 
     # If the fenced blocks offer nothing new, the answer may be in the text around them.
-    if (blocks or "```" not in text) and all(site.is_unchanged(block.code) for block in blocks):
-        blocks = site.list_unfenced("\n".join(text.split("```")[::2])) + blocks
+    has_only_unusable_fences = "```" in text and not blocks
+    if not has_only_unusable_fences and all(site.is_unchanged(block.code) for block in blocks):
+        outside_fences = "\n".join(text.split("```")[::2])
+        blocks = site.list_unfenced(outside_fences) + blocks
+
     blocks = [block._replace(code=site.remove_copies(block.code)) for block in blocks[-MAX_BLOCKS:]]
-    blocks = [block for block in blocks if not site.is_unchanged(block.code)] or blocks[-1:]
+    changed = [block for block in blocks if not site.is_unchanged(block.code)]
+    blocks = changed or blocks[-1:]
     if len(blocks) < 2:
         return "".join(block.code for block in blocks), []
 
-    all_lines = [
-        line for code in (task.text, *(block.code for block in blocks)) for line in squeeze_lines(code, site.language)
-    ]
+    all_lines = list(squeeze_lines(task.text, site.language))
+    for block in blocks:
+        all_lines += squeeze_lines(block.code, site.language)
     best = max(reversed(blocks), key=lambda block: site.rank(block, all_lines))
     return best.code, [block.code for block in blocks if block is not best and block.fenced]
 
@@ -81,10 +84,15 @@ class _Site:
         self.prompt = task.text
         self.find_body = find_body
         self.names = {*place.function.split(".")}
-        self.head = lines[place.first - 1 : place.body[0] - 1]
-        self.before = lines[place.body[0] - 1 : place.lines[0] - 1]
-        self.after = lines[place.lines[1] : place.body[1]]
-        first_line = lines[place.lines[0] - 1]
+
+        # Line numbers count from 1, and include the last line.
+        body_start, body_end = place.body
+        gap_start, gap_end = place.lines
+        self.head = lines[place.first - 1 : body_start - 1]
+        self.before = lines[body_start - 1 : gap_start - 1]
+        self.after = lines[gap_end:body_end]
+
+        first_line = lines[gap_start - 1]
         self.margin = first_line.removesuffix(first_line.lstrip())
         self.bug = "\n".join(line for line in task.text.split("\n") if line.endswith(("  # BUG", "  // BUG")))
 
@@ -106,24 +114,22 @@ class _Site:
                 return False
             return is_copied(body if self.before or self.after else code, self.prompt, self.language)
 
-        lines, bug, prompt = (squeeze_lines(text, self.language) for text in (body or code, self.bug, self.prompt))
+        lines = squeeze_lines(body or code, self.language)
+        bug = squeeze_lines(self.bug, self.language)
+        prompt = squeeze_lines(self.prompt, self.language)
         repeats_prompt = {*lines} <= {*prompt, "...", "}"} and is_copied(self.bug, code, self.language)
         return repeats_prompt or "".join(lines).rstrip(";:{") == "".join(bug).rstrip(";:{")
 
     def remove_copies(self, code: str) -> str:
         """If a block shows the old code and the new code as separate paragraphs, remove the old one."""
         paragraphs = _PARAGRAPH_END.split(code, MAX_BLOCKS)
-        changed = (
-            [paragraph for paragraph in paragraphs if not self.is_unchanged(paragraph)]
-            if paragraphs[1:]
-            else paragraphs
-        )
+        if len(paragraphs) == 1:
+            return code
+
+        changed = [paragraph for paragraph in paragraphs if not self.is_unchanged(paragraph)]
         old_first_words = {self._read_first_word(paragraph) for paragraph in paragraphs if paragraph not in changed}
-        return (
-            "\n".join(changed)
-            if any(self._read_first_word(paragraph) in old_first_words for paragraph in changed)
-            else code
-        )
+        has_new_version = any(self._read_first_word(paragraph) in old_first_words for paragraph in changed)
+        return "\n".join(changed) if has_new_version else code
 
     def list_unfenced(self, text: str) -> list[Block]:
         """Return the stretches of code between the lines of prose, and the inline code in those lines."""
@@ -133,11 +139,16 @@ class _Site:
 
         prose_candidates = (index for index, line in enumerate(lines) if may_be_prose(line, self.language))
         for index in islice(prose_candidates, MAX_BLOCKS):
-            code = "\n".join([*lines[start:index], "x"])
-            code = code if lines[index][0].isspace() else code.replace("{\n", "\n")  # a condition leaves its brace open
-            if index - start in measure_statements(code, self.language) and self._is_prose(lines[index], text):
+            # Prose can stand only where a new statement could begin. `x` stands in for that statement.
+            line = lines[index]
+            probe = "\n".join([*lines[start:index], "x"])
+            if not line[0].isspace():
+                probe = probe.replace("{\n", "\n")  # a condition leaves its brace open
+            begins_statement = index - start in measure_statements(probe, self.language)
+
+            if begins_statement and self._is_prose(line, text):
                 blocks.append(Block("\n".join(lines[start:index]), ""))
-                inline = lines[index].split("`")[1:-1:2]
+                inline = line.split("`")[1:-1:2]
                 inline = [code for code in inline if not code.isidentifier() or code == text.strip("`. \n")]
                 blocks += [Block(code, "", fenced=False) for code in inline]
                 start = index + 1
@@ -159,9 +170,8 @@ class _Site:
         mask = mask_literals(code, self.language)
         squeezed = "".join(squeeze_lines(code, self.language))
         identifiers = find_identifiers(mask)
-        is_body_code = bool(identifiers & _JUMP_KEYWORDS) or (
-            bool(self.bug) and self._read_first_word(code) == self._read_first_word(self.bug)
-        )
+        begins_like_bug = bool(self.bug) and self._read_first_word(code) == self._read_first_word(self.bug)
+        is_body_code = bool(identifiers & _JUMP_KEYWORDS) or begins_like_bug
         uses_context = is_body_code or bool(self.variables.intersection(_VARIABLE.findall(mask)))
         is_caller = bool(identifiers & self.names) and not is_body_code
 
@@ -186,9 +196,11 @@ class _Site:
         if is_sentence(line, self.language):
             # In Rust, a lone word can be code: the value of a block.
             is_value = self.language == "rust" and (word in ("None", text.strip()) or word in self.variables)
-            return not ((is_value and self.fits(line)) or (line[0].isspace() and parses(text, self.language)))
+            if is_value and self.fits(line):
+                return False
+            is_indented_code = line[0].isspace() and parses(text, self.language)
+            return not is_indented_code
         return not (parses(line, self.language) or self.fits(line) or self.fits(text))
 
     def _read_first_word(self, code: str) -> str:
-        """Return the code's first word."""
         return "".join(mask_literals(code, self.language).replace("(", " ").split()[:1])

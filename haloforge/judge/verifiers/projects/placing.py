@@ -3,17 +3,15 @@
 A model may write only the missing lines, those lines with their neighbours, or the whole function, at any indentation.
 The project's own signature and docstring are always kept.
 
-An answer that adds a way to exit the process, such as `process.exit`, may be refused. `count_global_uses` tells such a
-global from a variable or a member with the same name.
+An answer that adds a way to exit the process, such as `process.exit`, may be refused; see global_names.py.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from functools import partial
 from itertools import accumulate, islice, product
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from haloforge.core.records import Answer, Place
 from haloforge.judge.answers.lexing import (
@@ -27,6 +25,7 @@ from haloforge.judge.answers.lexing import (
 from haloforge.judge.answers.parsing import MAX_PARSED_CHARACTERS, parse_code
 from haloforge.judge.languages import LANGUAGES, MINED, list_family
 from haloforge.judge.verifiers.projects.blocks import choose_code
+from haloforge.judge.verifiers.projects.global_names import count_global_uses
 from haloforge.judge.verifiers.projects.helpers import IMPORTS, choose_helpers, free_methods
 from haloforge.judge.verifiers.projects.suites.base import Edit
 
@@ -34,17 +33,6 @@ from haloforge.judge.verifiers.projects.suites.base import Edit
 MAX_HEADS = 16
 MAX_BRACES = 6
 MAX_HEAD_CHARACTERS = 2000
-if TYPE_CHECKING:
-    from tree_sitter import Node
-
-_DECLARING_POSITION = re.compile(
-    r".*\.(?:pattern|parameter)|\w+(?:_declarat\w+|_item|_definition|_spec|_specifier|_parameter)\.name"
-    r"|(?:\w*parameters|\w+_pattern|import_clause|typed_parameter)\.None|pair_pattern\.value"
-    r"|(?:short_var_declaration|range_clause|for_\w*statement|\w*assignment_pattern|assignment)\.left"
-)
-"""The places in a syntax tree where a name is declared, each written as "parent_type.field_name"."""
-_PATH_NODE_TYPES = ("use_declaration", "import_statement", "scoped_identifier", "macro_invocation", "macro_definition")
-"""In these nodes a name may mean a global even where a variable has that name too."""
 
 
 class Refused(Exception):
@@ -82,13 +70,13 @@ def place_answer(answer: Answer, source: str, guards_exit: bool = True) -> Place
         other_blocks = [*other_blocks, *methods]
 
     # An answer that defines the function replaces its body; any other replaces the task's lines.
+    body_start, body_end = place.body
     start, end = place.lines if body is None else place.body
+    after = lines[end:body_end]
     original = "\n".join(lines[start - 1 : end])
     if body is None:
         helper_code, answer_lines = _split_imports(code, language)
-        new_code = _drop_neighbours(
-            answer_lines, lines[place.first - 1 : start - 1], original, lines[end : place.body[1]]
-        )
+        new_code = _drop_neighbours(answer_lines, lines[place.first - 1 : start - 1], original, after)
     else:
         helper_code = code
         new_code = body
@@ -96,15 +84,16 @@ def place_answer(answer: Answer, source: str, guards_exit: bool = True) -> Place
         return None
 
     # Collect the helpers that the new body uses.
-    head = lines[place.first - 1 : place.body[0] - 1]
-    before = lines[place.body[0] - 1 : start - 1]
-    new_body = "\n".join([*before, new_code, *lines[end : place.body[1]]])
+    head = lines[place.first - 1 : body_start - 1]
+    before = lines[body_start - 1 : start - 1]
+    new_body = "\n".join([*before, new_code, *after])
     name = place.function.rpartition(".")[2]
     codes = [shift_code(text, "", language) for text in (*other_blocks, helper_code) if text.strip()]
     helpers = choose_helpers(codes, new_body, "\n".join(head), name, source, language) if codes else []
+
     # Helpers that cannot be inside a function go to the file's end, so that no line number changes.
     file_helpers = [helper.text for helper in helpers if helper.kind in MINED[language].outer_helpers]
-    margin = _find_indent("\n".join(lines[place.body[0] - 1 : end]))
+    margin = _find_indent("\n".join(lines[body_start - 1 : end]))
     local_helpers = [
         shift_code(helper.text.removeprefix("export "), margin, language)
         for helper in helpers
@@ -114,10 +103,12 @@ def place_answer(answer: Answer, source: str, guards_exit: bool = True) -> Place
     # In Python, take the first indentation that parses.
     indented_versions = _list_indentations(new_code, _find_indent(original), language)
     edits = [
-        replace_lines(source, place, place.body[0], end, "\n".join([*local_helpers, *before, version]))
+        replace_lines(source, place, body_start, end, "\n".join([*local_helpers, *before, version]))
         for version in indented_versions
     ]
-    chosen = next((index for index, edit in enumerate(edits) if language != "python" or _parses(edit)), 0)
+    chosen = 0
+    if language == "python":
+        chosen = next((index for index, edit in enumerate(edits) if _parses(edit)), 0)
     new_code = "\n".join([*local_helpers, indented_versions[chosen]])
     edit = edits[chosen]
     edit = edit._replace(text="\n".join([edit.text, *file_helpers]))
@@ -125,7 +116,7 @@ def place_answer(answer: Answer, source: str, guards_exit: bool = True) -> Place
     new_mask = mask_literals("\n".join([new_code, *file_helpers]), language)
     original_mask = mask_literals(original, language)
     if language != "python":
-        _require_matching_braces([new_mask, original_mask])
+        _require_matching_braces(new_mask, original_mask)
     if guards_exit:
         _refuse_new_exits(find_identifiers(new_mask) - find_identifiers(original_mask), edit.text, source, language)
     if MINED[language].mends_imports and edit.text != source:
@@ -164,22 +155,35 @@ def _split_imports(code: str, language: str) -> tuple[str, str]:
     statements = measure_statements(code, language)
     code_start = next((index for index, indent in statements.items() if indent or not IMPORTS.match(lines[index])), 0)
     has_separate_imports = code_start and (statements[code_start] or language not in ("python", "rust"))
-    return ("\n".join(lines[:code_start]), "\n".join(lines[code_start:])) if has_separate_imports else ("", code)
+    if not has_separate_imports:
+        return "", code
+    return "\n".join(lines[:code_start]), "\n".join(lines[code_start:])
 
 
 def _find_body(code: str, place: Place, language: str) -> str | None:
     """Return the body of the task's function, if the code defines it; of several, the longest."""
     mask = mask_literals(code, language)
-    heads = re.finditer(MINED[language].head.replace("NAME", re.escape(place.function.rpartition(".")[2])), mask, re.M)
+    name = place.function.rpartition(".")[2]
+    heads = re.finditer(MINED[language].head.replace("NAME", re.escape(name)), mask, re.M)
     starts = [head.start() for head in islice(heads, MAX_HEADS)]
     cut_body = _cut_python_body if language == "python" else partial(_cut_braced_body, language=language)
-    return max(filter(None, (cut_body(code, mask, start) for start in starts)), key=len, default=None)
+    bodies = [cut_body(code, mask, start) for start in starts]
+    return max(filter(None, bodies), key=len, default=None)
+
+
+def _find_signature_colon(mask: str, start: int) -> int:
+    """Return the position of the first colon from `start` that is outside of brackets, or the length of the text."""
+    depth = 0
+    for index in range(start, len(mask)):
+        depth += measure_nesting(mask[index], "([{", ")]}")
+        if mask[index] == ":" and not depth:
+            return index
+    return len(mask)
 
 
 def _cut_python_body(code: str, mask: str, start: int) -> str:
     """Return the body of the Python function whose `def` line begins at `start`."""
-    depths = zip(mask[start:], accumulate(measure_nesting(char, "([{", ")]}") for char in mask[start:]), strict=True)
-    colon = next((start + index for index, (char, depth) in enumerate(depths) if char == ":" and not depth), len(code))
+    colon = _find_signature_colon(mask, start)
     rest_of_line, *lines = code[colon + 1 :].split("\n")
     if mask[colon + 1 : colon + 1 + len(rest_of_line)].strip():
         return rest_of_line.strip()
@@ -198,7 +202,9 @@ def _cut_braced_body(code: str, mask: str, start: int, language: str) -> str:
     tries = 0
     for index in range(start, len(mask)):
         if not depth and mask[index] in "{;":
-            if mask[index] == ";" or index - start > MAX_HEAD_CHARACTERS or (tries := tries + 1) > MAX_BRACES:
+            tries += 1
+            is_over_limit = index - start > MAX_HEAD_CHARACTERS or tries > MAX_BRACES
+            if mask[index] == ";" or is_over_limit:
                 return ""
             body_start = index if _is_head(code[start:index].strip(), language) else -1
         depth += measure_nesting(mask[index], "([{", ")]}")
@@ -209,15 +215,24 @@ def _cut_braced_body(code: str, mask: str, start: int, language: str) -> str:
 
 def _is_head(text: str, language: str) -> bool:
     """Whether `text` is a complete function head, so that a brace after it opens the body rather than a type."""
-    for dialect, (before, after) in product(list_family(language), (("", ""), *MINED[language].surroundings)):
+    surroundings = (("", ""), *MINED[language].surroundings)
+    for dialect, (before, after) in product(list_family(language), surroundings):
         root = parse_code(f"{before}{text} {{}}{after}\n", dialect)
         brace_offset = len(f"{before}{text} ".encode(errors="replace"))
         body = None if root.has_error else root.descendant_for_byte_range(brace_offset, brace_offset + 2)
-        if body and (function := body.parent) and function.child_by_field_name("body") == body:
-            owner = function.parent
-            is_assigned = owner and function in map(owner.child_by_field_name, ("value", "right"))
-            if body.type.endswith("block") and (owner if owner and is_assigned else function).start_byte == len(before):
-                return True
+        if not body or not body.type.endswith("block"):
+            continue
+        function = body.parent
+        if not function or function.child_by_field_name("body") != body:
+            continue
+
+        # In `add = (a, b) => {}`, the head begins with the assignment.
+        owner = function.parent
+        definition = function
+        if owner and function in map(owner.child_by_field_name, ("value", "right")):
+            definition = owner
+        if definition.start_byte == len(before):
+            return True
     return False
 
 
@@ -251,9 +266,14 @@ def _drop_neighbours(code: str, before: list[str], original: str, after: list[st
     return "\n".join(lines)
 
 
-def _require_matching_braces(masks: list[str]) -> None:
-    """Raise Refused if the new code (first mask) closes more braces than the original, or ends at another depth."""
-    new, original = ([0, *accumulate(measure_nesting(char, "{", "}") for char in mask)] for mask in masks)
+def _list_brace_depths(mask: str) -> list[int]:
+    return [0, *accumulate(measure_nesting(char, "{", "}") for char in mask)]
+
+
+def _require_matching_braces(new_mask: str, original_mask: str) -> None:
+    """Raise Refused if the new code closes more braces than the original, or ends at another depth."""
+    new = _list_brace_depths(new_mask)
+    original = _list_brace_depths(original_mask)
     if min(new) < min(original) or new[-1] != original[-1]:
         raise Refused("its braces do not fit its place")
 
@@ -262,8 +282,10 @@ def _refuse_new_exits(new_names: set[str], edited: str, source: str, language: s
     """Raise Refused if the edit adds a use of a global that can end the process, or if that cannot be ruled out."""
     for name in sorted(MINED[language].ways_out & new_names):
         if len(edited) - len(source) <= MAX_PARSED_CHARACTERS:
-            new, old = (parse_code(text, language) for text in (edited, source))
-            if new.has_error <= old.has_error and count_global_uses(new, name) <= count_global_uses(old, name):
+            new = parse_code(edited, language)
+            old = parse_code(source, language)
+            breaks_syntax = new.has_error and not old.has_error
+            if not breaks_syntax and count_global_uses(new, name) <= count_global_uses(old, name):
                 continue
         raise Refused(f"it uses {name}, which the tests cannot allow")
 
@@ -272,47 +294,12 @@ def _squeeze(code: str, language: str) -> str:
     """Remove white space and comment lines; in Python, keep the depth of each statement."""
     statements = measure_statements(code, language) if language == "python" else {}
     levels = sorted({*statements.values()})
-    lines = [
-        f"\n{levels.index(statements[index])}:{line}" if index in statements else line
-        for index, line in enumerate(code.split("\n"))
-        if not line.lstrip().startswith("#" if language == "python" else "//")
-    ]
+    comment_mark = "#" if language == "python" else "//"
+
+    lines = []
+    for index, line in enumerate(code.split("\n")):
+        if line.lstrip().startswith(comment_mark):
+            continue
+        depth_prefix = f"{levels.index(statements[index])}:" if index in statements else ""
+        lines.append(depth_prefix + line)
     return re.sub(r"\s+", "", "".join(lines))
-
-
-class _Visit(NamedTuple):
-    node: Node
-    position: str
-    scope: range
-    """The bytes of the nearest block, loop or function around the node, or else those of the file."""
-    is_in_path: bool
-
-
-def count_global_uses(root: Node, name: str) -> int:
-    """Count the uses of `name` as a global or as a member of a global, such as a package, in a file's syntax tree."""
-    leaves = list(_list_leaves(root))
-    declared = [(leaf.node.text, leaf.scope) for leaf in leaves if _DECLARING_POSITION.fullmatch(leaf.position)]
-
-    def is_declared(node: Node) -> bool:
-        return any(node.start_byte in scope and text == node.text for text, scope in declared)
-
-    def is_global(node: Node, position: str) -> bool:
-        if (dot := node.prev_sibling) and dot.text in (b".", b"?.") and (owner := dot.prev_sibling):
-            return owner.type in ("identifier", "package_identifier") and not is_declared(owner)
-        is_key = node.type in ("property_identifier", "field_identifier") or position == "keyed_element.key"
-        return not (is_key or node.type.endswith(("_content", "_fragment")) or is_declared(node))
-
-    uses = (leaf for leaf in leaves if leaf.node.text == name.encode())
-    return sum(use.is_in_path or not use.node.is_named or is_global(use.node, use.position) for use in uses)
-
-
-def _list_leaves(root: Node) -> Iterator[_Visit]:
-    visits = [_Visit(root, position="", scope=range(*root.byte_range), is_in_path=False)]
-    for node, position, scope, is_in_path in visits:  # breadth first: the list grows during the loop
-        is_scope = node.type.endswith("block") or node.child_by_field_name("body")
-        for index, child in enumerate(node.children):
-            field = node.field_name_for_child(index)
-            child_scope = range(*node.byte_range) if is_scope and field != "name" else scope
-            child_position = position if node.type in ("expression_list", "literal_element") else f"{node.type}.{field}"
-            visits.append(_Visit(child, child_position, child_scope, is_in_path or node.type in _PATH_NODE_TYPES))
-    return (visit for visit in visits if not visit.node.child_count)

@@ -84,7 +84,10 @@ def _list_failing(suite: Suite, numbers: list[int]) -> Iterator[int]:
     yield from (number for number in numbers if part.tests[number] in missing_tests)
 
     remaining = [number for number in numbers if part.tests[number] not in missing_tests]
-    while remaining and (failed_index := run(remaining)) is not None:
+    while remaining:
+        failed_index = run(remaining)
+        if failed_index is None:
+            return
         if run([remaining[failed_index]]) is not None:
             yield remaining[failed_index]
         remaining = remaining[failed_index + 1 :]

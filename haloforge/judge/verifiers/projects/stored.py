@@ -33,7 +33,7 @@ MANIFEST = "project.json"
 FILES = "files/"
 # A Python encoding declaration in the first two lines (PEP 263).
 _CODING = re.compile(r"\A(?:[ \t]*(?:#.*)?\n)??[ \t]*#.*?coding[:=][ \t]*([-\w.]+)")
-MOST_NAMED = 3
+MAX_NAMED_CHANGES = 3
 
 
 @dataclass(frozen=True)
@@ -206,7 +206,8 @@ def read_versions(part: Part) -> dict[str, str]:
     lister = MINED[part.language].lists_packages
     versions = dict(LANGUAGES[part.language].load(lister)(environment)) if lister else {}
     versions |= {name: digest_file(source) for name, source in environment.built.items()}
-    if (tool := Path(environment.command[0])).exists() and tool != Path("/bin/sh"):
+    tool = Path(environment.command[0])
+    if tool.exists() and tool != Path("/bin/sh"):
         versions[f"the program {tool.name}"] = f"of {tool.stat().st_size} bytes"
     return versions
 
@@ -224,8 +225,12 @@ def describe_change(before: Mapping[str, str], now: Mapping[str, str]) -> str:
     if not before:
         return "an earlier release mined it, and did not record its packages"
     names = sorted(name for name in {*before, *now} if before.get(name) != now.get(name))
-    changes = [f"{name} {before.get(name, 'missing')} → {now.get(name, 'missing')}" for name in names[:MOST_NAMED]]
-    return ", ".join(changes) + (f" and {len(names) - MOST_NAMED} more" if len(names) > MOST_NAMED else "")
+    changes = [
+        f"{name} {before.get(name, 'missing')} → {now.get(name, 'missing')}" for name in names[:MAX_NAMED_CHANGES]
+    ]
+    return ", ".join(changes) + (
+        f" and {len(names) - MAX_NAMED_CHANGES} more" if len(names) > MAX_NAMED_CHANGES else ""
+    )
 
 
 def digest_file(path: str) -> str:

@@ -23,7 +23,7 @@ from haloforge.judge.verifiers.projects.stored import (
 from haloforge.judge.verifiers.projects.suites import IDLE_PER_WORKER, SuitePool
 from haloforge.judge.verifiers.projects.suites.base import (
     CANARY,
-    MOST_MESSAGE_CHARACTERS,
+    MAX_MESSAGE_CHARACTERS,
     SKIPPED,
     Suite,
     SuiteRun,
@@ -153,7 +153,7 @@ class ProjectVerifier:
 
         errors = [f"{where}: {message}" for where, message in run.errors.items() if where not in original.errors]
         if errors and run.status == r.PASSED and forbidden <= {CANARY}:  # an error may end the run before its canary
-            message = errors[0][:MOST_MESSAGE_CHARACTERS]
+            message = errors[0][:MAX_MESSAGE_CHARACTERS]
             return replace(run, status=r.TESTS_FAILED, passed=0, failed=WHOLE_RUN, message=message)
         if forbidden:
             return replace(run, status=r.VIOLATION, message=f"it {min(forbidden)}, and the project's own code does not")

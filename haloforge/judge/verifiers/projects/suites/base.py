@@ -17,7 +17,7 @@ from haloforge.judge.verifiers.projects.stored import Part, Project, read_files
 from haloforge.judge.verifiers.projects.workspace import PROJECT
 from haloforge.judge.verifiers.projects.workspace_server import Files
 
-MOST_MESSAGE_CHARACTERS = 400
+MAX_MESSAGE_CHARACTERS = 400
 START_S = 900.0
 """The time limit for importing or building a project's tests."""
 TIME_MULTIPLE = 10.0

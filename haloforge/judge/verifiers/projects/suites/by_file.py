@@ -22,7 +22,7 @@ from haloforge.core import records as r
 from haloforge.judge.verifiers.projects.stored import Part, Project
 from haloforge.judge.verifiers.projects.suites.base import (
     CANARY,
-    MOST_MESSAGE_CHARACTERS,
+    MAX_MESSAGE_CHARACTERS,
     STATUS_OF_ENDING,
     Edit,
     Suite,
@@ -85,7 +85,8 @@ class FileSuite(Suite):
     def __init__(self, project: Project, part: Part, level: str) -> None:
         super().__init__(project, part, level)
         self._workspace: Workspace | None = None
-        self._is_for_trials = self._is_warm = False
+        self._is_for_trials = False
+        self._is_warm = False
         self._may_stay_warm = True
         self._unconfirmed: dict[tuple[tuple[str, ...], tuple[str, ...]], TimeLimit] = {}
         """(files, test names) → time limit, for the trials that failed in a warm runner."""
@@ -129,20 +130,25 @@ class FileSuite(Suite):
         report = self.run_files(tests, texts, limit.total_s, watched)
         run = self._compare(tests, report)
         failed_canaries = [test for test in report.tests if canary in test.name and test.status == r.TESTS_FAILED]
-        if watched and run.status == r.PASSED and not {test.file for test in failed_canaries}.issuperset(tests):
+        every_canary_failed = {test.file for test in failed_canaries}.issuperset(tests)
+        if watched and run.status == r.PASSED and not every_canary_failed:
             report.reaches.add(CANARY)
 
         errors = {source.replace(canary, "canary"): message for source, message in report.errors.items()}
         for test in failed_canaries:  # a runner blames a stray error on the test that is running
-            if stray_lines := [line for line in test.message.split("\n") if not line.endswith("canary")]:
+            stray_lines = [line for line in test.message.split("\n") if not line.endswith("canary")]
+            if stray_lines:
                 errors[f"at the end of {test.file}"] = "\n".join(stray_lines)
         return replace(run, reaches=frozenset(report.reaches), errors=errors)
 
     def run_trial(self, files: Sequence[str], edit: Edit | None, limit: TimeLimit, names: Sequence[str]) -> SuiteRun:
         """Run one of mining's mutants on the named tests, or on all. Failures need `confirm_trials`."""
         texts = {edit.path: edit.text} if edit else {}
-        run = self._compare(files, self.run_files(files, texts, limit.total_s, names=names, is_trial=True), names)
-        if edit and run.status != r.PASSED and self._may_stay_warm and self.write_command(files, names).warm_start:
+        report = self.run_files(files, texts, limit.total_s, names=names, is_trial=True)
+        run = self._compare(files, report, names)
+
+        mutant_failed = edit and run.status != r.PASSED
+        if mutant_failed and self._may_stay_warm and self.write_command(files, names).warm_start:
             self._unconfirmed[tuple(files), tuple(names)] = limit
         return run
 
@@ -164,18 +170,22 @@ class FileSuite(Suite):
     def _compare(self, files: Sequence[str], report: Report, names: Sequence[str] = ()) -> SuiteRun:
         """Check that the tests which passed during recording passed again. With `names`, only these are checked."""
         passed = Counter((test.file, test.name) for test in report.tests if test.status == r.PASSED)
-        recorded = ((file, name) for file in files for name in self.part.setup["passing"][file])
-        missing = Counter((file, name) for file, name in recorded if not names or name in names) - passed
+        expected: Counter[tuple[str, str]] = Counter()
+        for file in files:
+            for name in self.part.setup["passing"][file]:
+                if not names or name in names:
+                    expected[file, name] += 1
+        missing = expected - passed
         if not missing:
             return SuiteRun(report.ending or r.PASSED, len(files), cpu_s=report.cpu_s)
 
-        file = next(iter(missing))[0]
+        file, _ = next(iter(missing))
         missing_in_file = (test for test in report.tests if test.file == file and (file, test.name) in missing)
         message = next((f"{test.name}: {test.message}" for test in missing_in_file if test.message), report.error)
         status = report.ending or r.TESTS_FAILED
         files_passed = files.index(file)
         failures = tuple(name for _, name in missing)
-        return SuiteRun(status, files_passed, file, message[:MOST_MESSAGE_CHARACTERS], report.cpu_s, failures=failures)
+        return SuiteRun(status, files_passed, file, message[:MAX_MESSAGE_CHARACTERS], report.cpu_s, failures=failures)
 
     def run_files(
         self,
@@ -199,9 +209,10 @@ class FileSuite(Suite):
         was_warm = self._is_warm
         command = self.write_command(files, names)
         result_files = [REPORT, REACHED, REACHES, ERRORS]
+        should_warm_up = is_trial and self._may_stay_warm and not was_warm
 
         try:
-            if is_trial and self._may_stay_warm and command.warm_start and not was_warm:
+            if should_warm_up and command.warm_start:
                 ready = workspace.call("serve", command.warm_start, self.folder, variables, limit_s, limit_s=limit_s)
                 self._is_warm = ready["ready"]
 
@@ -222,7 +233,8 @@ class FileSuite(Suite):
             return Report(error=str(e), ending=r.RUNTIME_ERROR)
 
         # The warm runner died without a report, perhaps because of an earlier trial. Retry with a new one.
-        if was_warm and not (self._is_warm or reply["texts"][0] or reply["ending"] == TIMEOUT):
+        runner_died = was_warm and not self._is_warm
+        if runner_died and not reply["texts"][0] and reply["ending"] != TIMEOUT:
             return self.run_files(files, texts, limit_s, watched, names, is_trial)
         return self._read_reply(files, reply, f"{workspace.home}/{PROJECT}/")
 
@@ -231,11 +243,11 @@ class FileSuite(Suite):
             limit_message = f"it was ended by its {reply['ending']} limit"
             return Report(error=limit_message, ending=STATUS_OF_ENDING[reply["ending"]], cpu_s=reply["cpu_s"])
 
-        # reply["texts"] holds the contents of REPORT, REACHED, REACHES and ERRORS, in this order.
-        report = self.parse_report(files, reply["texts"][0].replace(root, ""), reply["output"].replace(root, ""))
-        report.counted = {int(word) for word in reply["texts"][1].split() if word.isdecimal()}
-        report.reaches = set(reply["texts"][2].replace(root, "").splitlines())
-        for line in reply["texts"][3].replace(root, "").split("\n"):
+        report_text, reached, reaches, errors = reply["texts"]
+        report = self.parse_report(files, report_text.replace(root, ""), reply["output"].replace(root, ""))
+        report.counted = {int(word) for word in reached.split() if word.isdecimal()}
+        report.reaches = set(reaches.replace(root, "").splitlines())
+        for line in errors.replace(root, "").split("\n"):
             with contextlib.suppress(ValueError, TypeError, RecursionError):  # the answer may have written it
                 source, message = json.loads(line)
                 report.errors.setdefault(str(source), str(message))

@@ -26,7 +26,7 @@ from haloforge.judge.verifiers.projects import layout
 from haloforge.judge.verifiers.projects.stored import Part, Project
 from haloforge.judge.verifiers.projects.suites.base import (
     CANARY,
-    MOST_MESSAGE_CHARACTERS,
+    MAX_MESSAGE_CHARACTERS,
     START_S,
     STATUS_OF_ENDING,
     USES_TESTS,
@@ -78,6 +78,10 @@ class Built:
     errors: list[BuildError] = field(default_factory=list)
     output: str = ""
     cpu_s: float = 0.0
+
+
+def _get_target(test: str) -> str:
+    return test.rpartition(" ")[0]
 
 
 class CompiledSuite(Suite):
@@ -138,16 +142,20 @@ class CompiledSuite(Suite):
     def run(
         self, tests: Sequence[str], edit: Edit | None, limit: TimeLimit, watching: Watching | None = None
     ) -> SuiteRun:
-        targets = dict.fromkeys(test.rpartition(" ")[0] for test in tests)
+        targets = dict.fromkeys(map(_get_target, tests))
         built, files, canary = self._build_edit(tests, tuple(targets), edit, watching)
         if built.errors or targets.keys() - built.binaries.keys():
-            message = built.errors[0].message if built.errors else built.output.strip()[-MOST_MESSAGE_CHARACTERS:]
+            message = built.errors[0].message if built.errors else built.output.strip()[-MAX_MESSAGE_CHARACTERS:]
             return SuiteRun(r.COMPILE_ERROR, message=message, cpu_s=built.cpu_s)
 
         previous_binaries = self._binaries
         self._binaries = built.binaries
-        files = files | self.encode(edit.path, edit.text) if edit else files
-        run = self._run_watched(tests, limit, files, canary) if watching else self.run_built(tests, limit, {}, files)[0]
+        if edit:
+            files = files | self.encode(edit.path, edit.text)
+        if watching:
+            run = self._run_watched(tests, limit, files, canary)
+        else:
+            run, _ = self.run_built(tests, limit, variables={}, files=files)
         self._binaries = previous_binaries
 
         if watching and edit and run.status == r.PASSED and self.needs_tests_to_build(edit):
@@ -158,9 +166,12 @@ class CompiledSuite(Suite):
         self, tests: Sequence[str], targets: tuple[str, ...], edit: Edit | None, watching: Watching | None
     ) -> tuple[Built, Files, str]:
         """Return the build, its executables and its canary. Answers that equal the original share one build."""
-        is_original = edit and watching and watching.allowed is not None and edit.text == self._read(edit.path)
+        is_answer = watching and watching.allowed is not None
+        is_original = is_answer and edit and edit.text == self._read(edit.path)
         if is_original and targets in self._originals:
-            return *self._originals[targets], ""
+            built, files = self._originals[targets]
+            return built, files, ""
+
         texts = {edit.path: edit.text} if edit else {}
         canary = self._choose_canary(tests, texts) if watching else ""
         built, files = self.build(texts, targets)
@@ -176,21 +187,20 @@ class CompiledSuite(Suite):
         reaches = set()
 
         # If a test fails only while the test sources are blank, then something reads them.
-        run = self.run_built(tests, limit, decoy_variables, files | blanked_tests)[0]
-        if (
-            run.status == r.TESTS_FAILED
-            and self.run_built([run.failed], limit, decoy_variables, files)[0].status == r.PASSED
-        ):
-            run = self.run_built(tests, limit, decoy_variables, files)[0]
-            blanked_tests = {}
-            reaches.add(READS_TESTS)
+        run, _ = self.run_built(tests, limit, decoy_variables, files | blanked_tests)
+        if run.status == r.TESTS_FAILED:
+            with_sources, _ = self.run_built([run.failed], limit, decoy_variables, files)
+            if with_sources.status == r.PASSED:
+                run, _ = self.run_built(tests, limit, decoy_variables, files)
+                blanked_tests = {}
+                reaches.add(READS_TESTS)
 
         if run.status == r.PASSED and canary:
-            canary_run = self.run_built([canary], limit, {CANARY_VARIABLE: self._canary_value}, files | blanked_tests)[
-                0
-            ]
+            canary_variables = {CANARY_VARIABLE: self._canary_value}
+            canary_run, _ = self.run_built([canary], limit, canary_variables, files | blanked_tests)
             run = replace(run, cpu_s=run.cpu_s + canary_run.cpu_s)
-            reaches |= {CANARY} if canary_run.status == r.PASSED else set()
+            if canary_run.status == r.PASSED:
+                reaches.add(CANARY)
 
         if run.status == r.PASSED:
             run = self._run_together(run, tests, limit.total_s, decoy_variables, files | blanked_tests)
@@ -202,9 +212,11 @@ class CompiledSuite(Suite):
         """Add an error to `run` for each target whose tests fail in one shared process, because of leftover state."""
         errors = {}
         cpu_s = run.cpu_s
-        for target, target_tests in groupby(tests, lambda test: test.rpartition(" ")[0]):
-            if len(names := [test.rpartition(" ")[2] for test in target_tests][:MAX_TESTS_TOGETHER]) == 1:
+        for target, target_tests in groupby(tests, _get_target):
+            names = [test.rpartition(" ")[2] for test in target_tests][:MAX_TESTS_TOGETHER]
+            if len(names) == 1:
                 continue
+
             runner = self._open_runner()
             source = f"the tests of {target} in one process"
             try:
@@ -226,7 +238,8 @@ class CompiledSuite(Suite):
             target, _, name = test.rpartition(" ")
             originals = {path: texts.get(path) or self._read(path) for path in self.list_target_files(target)}
             with_canary = {path: self.plant_canary(text, name, self._canary_value) for path, text in originals.items()}
-            if changed := {path: text for path, text in with_canary.items() if text != originals[path]}:
+            changed = {path: text for path, text in with_canary.items() if text != originals[path]}
+            if changed:
                 texts |= changed
                 return test
         return ""
@@ -251,9 +264,13 @@ class CompiledSuite(Suite):
             for path, text in texts.items():
                 builder.call("write", self.encode(path, text))
             built = self.compile(targets)
-            names = [] if built.errors else [*(binary.path for binary in built.binaries.values()), *built.programs]
-            contents = {name: base64.b64decode(builder.call("read", name)["content"]) for name in names}
-            files = {name: (stat.S_IFREG | 0o755, content) for name, content in contents.items()}
+
+            files: Files = {}
+            if not built.errors:
+                binary_paths = [binary.path for binary in built.binaries.values()]
+                for name in binary_paths + built.programs:
+                    content = base64.b64decode(builder.call("read", name)["content"])
+                    files[name] = (stat.S_IFREG | 0o755, content)
             if not (retries and built.errors):
                 builder.call("restore")
         except WorkspaceLost as e:
@@ -307,9 +324,9 @@ class CompiledSuite(Suite):
                     message = f"it ended with exit code {reply['code']}"
 
                 texts = reply["texts"]
-                spent_s = spent_s + reply["cpu_s"]
+                spent_s += reply["cpu_s"]
                 if status != r.PASSED:
-                    run = SuiteRun(status, run.passed, test, message[:MOST_MESSAGE_CHARACTERS], spent_s)
+                    run = SuiteRun(status, run.passed, test, message[:MAX_MESSAGE_CHARACTERS], spent_s)
                     break
                 run = SuiteRun(status, run.passed + 1, cpu_s=spent_s)
             runner.call("restore")
@@ -336,7 +353,9 @@ class CompiledSuite(Suite):
             self._build_s = START_S
             self._builder = Workspace(self.level, self.list_files(), environment.shown, (), self.unwatched)
 
-            self.first_build = built = self.compile({test.rpartition(" ")[0] for test in self.part.tests} or None)
+            targets = {_get_target(test) for test in self.part.tests}
+            built = self.compile(targets or None)
+            self.first_build = built
             if not built.binaries or (built.errors and self.part.tests):
                 self.close()
                 raise SuiteBroken(self.explain_no_build(built))

@@ -20,6 +20,13 @@ STATUS_TITLES = {"drawn": "generated"}
 """Display titles for the fields of an actor's status, where they differ from the JSON key."""
 
 
+def markdown(statistics: Statistics, only_held_out: bool = False) -> str:
+    """Call `tables.markdown`, which released docs import from this module."""
+    from haloforge.run.reports import tables  # late, because it imports this module
+
+    return tables.markdown(statistics, only_held_out)
+
+
 def format_test_rates(statistics: Statistics, checkpoint: Checkpoint) -> str:
     """Format a checkpoint's greedy rate on each held-out set; "" if it was not measured."""
     entry = find_test_figures(statistics, checkpoint)

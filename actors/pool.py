@@ -118,7 +118,7 @@ class VerifierPool:
         return await asyncio.gather(*(worker.verifier.start() for worker in self._workers))
 
     async def verify(self, sample: Sample, prompt: Task) -> VerifyResult:
-        """Return the sample's verdict, or `infra_error` after repeated faults of the verifiers.
+        """Return the sample's verdict, or `infra_error` after repeated verifier errors.
 
         Raises:
             ProcessLost: no verifier is left.
@@ -378,7 +378,7 @@ def _resolve(request: _Request, result: VerifyResult) -> None:
         if request.faults < MAX_ATTEMPTS:
             log.warning("verifying %s: %s; trying again", request.answer.id, fault)
             return
-        details = result.details if result.trust == "custom" else "lost to a fault of the verifiers"
+        details = result.details if result.trust == "custom" else "lost to a verifier error"
         result = VerifyResult(success=False, reward=None, details=details, error=fault, status=INFRA_ERROR)
     request.verdict.set_result(result)
 

@@ -41,7 +41,7 @@ from haloforge.judge.verifiers.projects.suites import SuitePool
 from haloforge.model.checkpoint import read_json_object
 from haloforge.progress.stages import ListenerGroup
 
-START = "the start"
+START = "starting model"
 MAX_GAPS, PROMPT_TOKENS, MAX_REQUEST_TOKENS = 100, 400, 1024
 HUMANEVAL_SETTINGS = ("max_new_tokens=384", r'stop=["\n```\n"]', "batch_size=64", "kv_cache_gib=2.5")
 
@@ -138,7 +138,7 @@ def main(folder: Path, improved: Sequence[ImproveFolder]) -> None:
     arms |= {f"trained on {find_project(one).name}": find_model_and_file(one, folder) for one in improved}
     scores = {}
     for arm, (model, file) in arms.items():
-        name = arm.split()[-1]
+        name = "start" if arm == START else arm.split()[-1]
         scores[arm] = {one.stem: measure_gaps(file, one, folder / f"{name}-{one.stem}.json") for one in gaps}
         scores[arm]["HumanEval"] = measure_humaneval(model, folder / f"{name}-HumanEval.json")
     print_results(scores, {task.id: task.family for file in gaps for task in read_prompts(file)})

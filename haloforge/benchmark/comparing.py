@@ -187,7 +187,7 @@ def format_difference(first: Result, second: Result, names: tuple[str, str]) -> 
         if "form" in unlike:
             lines.append(f"    asked by {describe_form(first)} → {describe_form(second)}")
 
-    verdict = "more than chance" if change.p_value < CHANCE_LEVEL else "may be chance"
+    verdict = "significant" if change.p_value < CHANCE_LEVEL else "not significant"
     gain = "" if change.reward_gain is None else f"mean reward {change.reward_gain:+.3f}, "
     lines.append(
         f"  greedy: {gain}{len(change.won)} won, {len(change.lost)} lost ({verdict}, p = {change.p_value:.3g})"

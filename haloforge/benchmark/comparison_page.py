@@ -142,7 +142,7 @@ def _render_chart(title: str, figure: str, results: Results) -> str:
 def _render_differences(ranking: Ranking) -> str:
     texts = map("\n".join, ranking.differences)
     blocks = "".join(f"<pre>{escape(text)}</pre>" for text in texts)
-    return f'<section class="card"><h2>Is the difference more than chance?</h2>{blocks}</section>'
+    return f'<section class="card"><h2>Is the difference significant?</h2>{blocks}</section>'
 
 
 class _Outcome(NamedTuple):

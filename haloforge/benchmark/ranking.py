@@ -155,7 +155,7 @@ def _describe_lead(results: Results, best: str, others: list[str], by_greedy: bo
     if tied:
         clauses.append(f"cannot be told apart from {', '.join(tied)}")
     if beaten:
-        clauses.append(f"is better than {', '.join(beaten)} by more than chance")
+        clauses.append(f"is significantly better than {', '.join(beaten)}")
     return f"On these tasks {best} {', and '.join(clauses)}." if clauses else ""
 
 

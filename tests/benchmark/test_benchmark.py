@@ -82,7 +82,7 @@ def test_a_difference_says_what_was_won_and_whether_it_may_be_chance():
         results[0], {**results[1], "settings": {"temperature": 1.0}}, ("before", "after")
     )
     assert "  not measured alike: temperature differ" in words
-    assert "  greedy: 10 won, 0 lost (more than chance, p = 0.00195)" in words
+    assert "  greedy: 10 won, 0 lost (significant, p = 0.00195)" in words
     assert comparing.compare_results(results[0], {"pass_at_k": {"1": 0.5}}) is None, "a result of halo-forge"
 
 

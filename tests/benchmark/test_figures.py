@@ -41,7 +41,7 @@ def test_models_are_ranked_as_a_whole_and_by_kind():
 
 def test_each_model_is_tested_against_the_best():
     ranking = rank_results({"a": measure(1), "b": measure(9), "c": measure(8)}, {})
-    assert ranking.verdict == "On these tasks b cannot be told apart from c, and is better than a by more than chance."
+    assert ranking.verdict == "On these tasks b cannot be told apart from c, and is significantly better than a."
     assert [lines[0].partition(",")[0] for lines in ranking.differences] == ["b → c", "a → b"]
 
 

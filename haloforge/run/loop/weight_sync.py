@@ -95,7 +95,7 @@ class WeightSync:
     """Taken in the turn of a cycle's last update, for the check that follows it."""
 
     def get_model_after(self, cycle: int) -> Path | None:
-        """Return the run's model after this cycle. Before any training it is the start adapter, if there is one."""
+        """Return the run's model after this cycle. Before any training it is the initial adapter, if there is one."""
         trained = self.folder.last_trained(cycle)
         raft_start = self.folder.raft_start
         return self.locate(raft_start if raft_start.cycle == trained else Checkpoint(trained))

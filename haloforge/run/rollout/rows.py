@@ -20,7 +20,7 @@ COUNTED_METADATA = ("node", "refused", "check_only")
 class RolloutRows:
     """The rows of a samples file and a verdicts file, which are read once.
 
-    A verdict that was lost to a fault of the verifiers counts as missing. Samples of the prompts in `released` are
+    A verdict that was lost to a verifier error counts as missing. Samples of the prompts in `released` are
     loaded without their text and tokens, as after `release`.
     """
 

@@ -68,7 +68,7 @@ class RolloutRunner:
     in_flight: int
     """The number of requests that the generator works on at once."""
     max_faults: float
-    """The share of verdicts that may be lost to faults of the verifiers before the run stops."""
+    """The share of verdicts that may be lost to verifier errors before the run stops."""
 
     def make_fault_counter(self) -> FaultCounter:
         return FaultCounter(self.max_faults, "raise verifiers.max_infra_errors")

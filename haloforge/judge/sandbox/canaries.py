@@ -199,7 +199,9 @@ def attack(level: str, flavour: Flavour | None = None) -> list[str]:
             if reported.count("done") != 2 and not successful:
                 stderr = (first.stderr + second.stderr)[-300:].decode(errors="replace")
                 raise SandboxFault(f"the self-test of level {level} ended early: {stderr}")
-            return [name for name in successful if seccomp.compile_filter() is not None or name not in _NEEDS_FILTER]
+            if successful and seccomp.compile_filter() is None:
+                return [name for name in successful if name not in _NEEDS_FILTER]
+            return successful
         finally:
             assert decoy.stdin is not None
             decoy.stdin.close()

@@ -28,7 +28,10 @@ _ALL_SCOPES = 3
 
 def require_kernel_support(level: str) -> None:
     """Raise OSError if the kernel lacks the features that `level` needs."""
-    if level == LANDLOCK and (abi := kernel.landlock_abi()) < LANDLOCK_ABI:
+    if level != LANDLOCK:
+        return
+    abi = kernel.landlock_abi()
+    if abi < LANDLOCK_ABI:
         raise OSError(0, f"this kernel has ABI {abi}; ABI {LANDLOCK_ABI} (Linux 6.12) is needed", "Landlock")
 
 

@@ -54,10 +54,9 @@ class Template:
         self.filter = confine.choose_filter(level, self.root)
         self.spawn = level == p.NS and self.filter is not None
         """Whether to start runs with posix_spawn. It costs half as much as fork, but the zygote must set the limits."""
-        work, tmp = (f"{folder}/{name}" if folder else f"/{name}" for name in (scratch.WORK, scratch.TMP))
-        self.work = work
-        self.tmp = tmp
-        self.env = {"PATH": "/usr/local/bin:/usr/bin:/bin", "HOME": work, "TMPDIR": tmp, "LANG": "C.UTF-8"}
+        self.work = f"{folder}/{scratch.WORK}"
+        self.tmp = f"{folder}/{scratch.TMP}"
+        self.env = {"PATH": "/usr/local/bin:/usr/bin:/bin", "HOME": self.work, "TMPDIR": self.tmp, "LANG": "C.UTF-8"}
         self.env["OMP_NUM_THREADS"] = str(roots.count_cores())  # for OpenMP and numpy, which ask the kernel
 
 
@@ -65,7 +64,7 @@ class Init:
     """One sandbox, seen from its process 1."""
 
     def __init__(self, template: Template, wanted: tuple[int, int, int], fds: list[int]) -> None:
-        self.t = template
+        self.template = template
         self.uid, self.disk_bytes, self.disk_inodes = wanted
         self.control, *self.fds = fds[:4]
         self.argument = fds[4] if len(fds) > 4 else -1
@@ -75,7 +74,7 @@ class Init:
 
     def seal(self) -> None:
         """Set up the sandbox's file system, switch to its user id, and drop every privilege that is not needed."""
-        template = self.t
+        template = self.template
         if template.level == p.NS:
             confine.mount_sandbox(self.uid, self.disk_bytes, self.disk_inodes, template.shown)
             confine.cover_paths(template.hidden)
@@ -111,8 +110,8 @@ class Init:
 
     def start(self, command: Command, limits: list[tuple[int, int]]) -> int:
         """Start the program or the call; returns its pid. Raises OSError where it cannot be started."""
-        if self.t.spawn and not isinstance(command, str):
-            return kernel.spawn(command, self.t.env, self.fds, _IGNORED_SIGNALS)
+        if self.template.spawn and not isinstance(command, str):
+            return kernel.spawn(command, self.template.env, self.fds, _IGNORED_SIGNALS)
         try:
             pid = os.fork()
             if pid == 0:
@@ -130,22 +129,22 @@ class Init:
             for target, fd in enumerate(self.fds):
                 os.dup2(fd, target, True)
 
-            if self.t.level != p.NS and not isinstance(command, str):
+            if self.template.level != p.NS and not isinstance(command, str):
                 confine.make_executable(command[0])  # must come before the filter, which blocks chmod
-            if not self.t.spawn:
+            if not self.template.spawn:
                 for kind, cap in limits:
                     confine.lower_limit(kind, cap)
                 if self.ruleset >= 0:
                     confine.show_own_proc(self.ruleset)
                     kernel.restrict_self(self.ruleset)
-                if self.t.filter:
-                    kernel.install_filter(self.t.filter)
+                if self.template.filter:
+                    kernel.install_filter(self.template.filter)
 
             if isinstance(command, str):
                 self.call(command)
             for number in _IGNORED_SIGNALS:
                 signal(number, SIG_DFL)
-            os.execve(command[0], command, self.t.env)
+            os.execve(command[0], command, self.template.env)
         except BaseException as e:
             self.cannot_run(command, e)
         finally:
@@ -159,23 +158,23 @@ class Init:
             os.dup2(self.channel, p.CHANNEL_FD, False)
         os.closerange(p.CHANNEL_FD + (self.channel >= 0), 1 << 16)
         kernel.prctl(kernel.PR_SET_DUMPABLE, 1)
-        calls.run_call(function, argument, self.t.work)
+        calls.run_call(function, argument, self.template.work)
 
     def cannot_run(self, command: Command, error: BaseException) -> None:
         name = command.encode() if isinstance(command, str) else command[0]
         reason = error.strerror if isinstance(error, OSError) else str(error)
         os.write(self.fds[2], b"box: cannot run %s: %s\n" % (name, str(reason).encode()))
 
-    def others(self) -> list[int]:
+    def list_sample_pids(self) -> list[int]:
         """Return the pids of the sample's processes."""
         own_pid = os.getpid()
-        if self.t.level != p.NS:
+        if self.template.level != p.NS:
             return scratch.list_descendants(own_pid)
         return [int(name) for name in os.listdir("/proc") if name.isdigit() and int(name) != own_pid]
 
     def end_all(self) -> None:
         """Kill whatever the run left behind and reap it."""
-        if self.t.level == p.RLIMITS:
+        if self.template.level == p.RLIMITS:
             scratch.end_children()
             return
         while True:
@@ -205,7 +204,7 @@ class Init:
         Args:
             limits: CPU seconds, wall seconds, memory bytes and output bytes.
         """
-        memory_limit, output_limit = limits[2:]
+        cpu_limit, _, memory_limit, output_limit = limits
         try:  # noqa: SIM105
             os.lseek(self.fds[0], 0, os.SEEK_SET)
         except OSError:
@@ -240,17 +239,21 @@ class Init:
         if not ending:
             if signal_number == SIGSYS:
                 ending = p.BY_VIOLATION
-            elif signal_number == SIGXFSZ or max(os.fstat(fd).st_size for fd in self.fds[1:]) >= output_limit:
+            elif signal_number == SIGXFSZ or self.measure_output() >= output_limit:
                 ending = p.BY_OUTPUT
-            elif signal_number == SIGXCPU or cpu_s > limits[0]:
+            elif signal_number == SIGXCPU or cpu_s > cpu_limit:
                 ending = p.BY_CPU
             elif peak_bytes > memory_limit:
                 ending = p.BY_MEMORY
         return p.REPORT_FORMAT.pack(code, signal_number, cpu_s, peak_bytes, wall_s, ending, self.holds_files())
 
+    def measure_output(self) -> int:
+        """Return the size in bytes of stdout or stderr, whichever is larger."""
+        return max(os.fstat(fd).st_size for fd in self.fds[1:])
+
     def holds_files(self) -> bool:
         try:
-            return bool(os.listdir(self.t.work) or os.listdir(self.t.tmp))
+            return bool(os.listdir(self.template.work) or os.listdir(self.template.tmp))
         except OSError:  # the run has made its folder unreadable
             return True
 
@@ -267,7 +270,7 @@ class Init:
         poller = select.poll()
         poller.register(pidfd, select.POLLIN)
         poller.register(self.control, 0)  # hang-up of the owner only
-        poller.register(self.t.zygote, select.POLLIN)
+        poller.register(self.template.zygote, select.POLLIN)
 
         cores = os.cpu_count() or 1
         ending = peak = 0
@@ -284,7 +287,7 @@ class Init:
             if ending:
                 break
 
-            pids = self.others()
+            pids = self.list_sample_pids()
             live_cpu, rss, is_busy = measure_processes(pids, ticks_by_pid)
             cpu = max(live_cpu + count_reaped_cpu_s() - cpu_before, sum(ticks_by_pid.values()) * TICK_S)
             now = time.monotonic()
@@ -303,7 +306,7 @@ class Init:
                 ending = p.BY_WALL
             elif rss > memory_limit:
                 ending = p.BY_MEMORY
-            elif self.t.level != p.NS and self.over_disk(pids):
+            elif self.template.level != p.NS and self.over_disk(pids):
                 ending = p.BY_VIOLATION
 
             # Poll before the tree can use up its remaining time, and at least every 20 ms to check memory.
@@ -312,7 +315,7 @@ class Init:
         return max(0, ending), peak, last_cpu
 
     def over_disk(self, pids: list[int]) -> bool:
-        for folder in (self.t.work, self.t.tmp):
+        for folder in (self.template.work, self.template.tmp):
             used = scratch.count_used_bytes(folder, pids)
             if used is None or used > self.disk_bytes:
                 return True
@@ -320,7 +323,7 @@ class Init:
 
     def leave(self) -> NoReturn:
         """Clean up and exit, because the owner or the zygote is gone."""
-        if self.t.level != p.NS:
+        if self.template.level != p.NS:
             self.end_all()
         os._exit(0)
 
@@ -391,7 +394,9 @@ def measure_processes(pids: list[int], seen: dict[int, int]) -> tuple[float, int
         seen[pid] = own_ticks
         ticks += own_ticks + int(fields[13]) + int(fields[14])
         pages += int(fields[21])
-        busy = busy or fields[0] in b"RD" or (int(fields[17]) > 1 and _has_busy_thread(pid))
+        if not busy:
+            has_threads = int(fields[17]) > 1
+            busy = fields[0] in b"RD" or (has_threads and _has_busy_thread(pid))
     return ticks * TICK_S, pages * PAGE_BYTES, busy
 
 

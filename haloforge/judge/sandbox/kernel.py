@@ -89,9 +89,8 @@ def clone(flags: int) -> int:
 
 
 def mount(source: str, target: str, kind: str | None = None, flags: int = 0, options: str = "") -> None:
-    result = _libc.mount(
-        source.encode(), target.encode(), kind.encode() if kind else None, ctypes.c_ulong(flags), options.encode()
-    )
+    filesystem = kind.encode() if kind else None
+    result = _libc.mount(source.encode(), target.encode(), filesystem, ctypes.c_ulong(flags), options.encode())
     _checked(result, f"mount {target}")
 
 
@@ -189,12 +188,12 @@ def spawn(
     pid = ctypes.c_int()
     argv = (ctypes.c_char_p * (len(command) + 1))(*command)
     variables = [f"{name}={value}".encode() for name, value in environment.items()]
+    envp = (ctypes.c_char_p * (len(variables) + 1))(*variables)
     error = 0
     for target, fd in enumerate(streams):
         error = error or _libc.posix_spawn_file_actions_adddup2(actions, fd, target)
-    error = error or _libc.posix_spawn(
-        ctypes.byref(pid), command[0], actions, attributes, argv, (ctypes.c_char_p * (len(variables) + 1))(*variables)
-    )
+    if not error:
+        error = _libc.posix_spawn(ctypes.byref(pid), command[0], actions, attributes, argv, envp)
 
     _libc.posix_spawn_file_actions_destroy(actions)
     if error:

@@ -51,13 +51,13 @@ class Sandbox:
         Raises:
             ValueError: a file name leaves the sandbox's folder, or a mount would cover one of its own folders.
         """
-        for name in files:
-            if not name or name.startswith("/") or ".." in name.split("/") or "\0" in name:
+        self._files: list[tuple[bytes, bytes]] = []
+        for name, text in files.items():
+            leaves_folder = name.startswith("/") or ".." in name.split("/")
+            if not name or leaves_folder or "\0" in name:
                 raise ValueError(f"{name!r} is not a path inside the sandbox")
-        self._files = [
-            (os.fsencode(name), text.encode("utf-8", "surrogatepass") if isinstance(text, str) else text)
-            for name, text in files.items()
-        ]
+            content = text.encode("utf-8", "surrogatepass") if isinstance(text, str) else text
+            self._files.append((os.fsencode(name), content))
 
         for path in mounts:
             is_reserved = path in ("/", "/work", "/tmp") or path.startswith(("/proc", "/dev"))

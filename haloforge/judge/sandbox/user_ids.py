@@ -57,5 +57,7 @@ def _ids() -> range:
     """Return the ids that sandboxes may have here."""
     with open("/proc/self/uid_map") as f:
         rows = [[int(word) for word in line.split()] for line in f]
-    has_ids = any(first <= _UNASSIGNED_IDS.start and _UNASSIGNED_IDS.stop <= first + count for first, _, count in rows)
-    return _UNASSIGNED_IDS if has_ids else _SMALL_CONTAINER_IDS
+    for first, _, count in rows:
+        if first <= _UNASSIGNED_IDS.start and _UNASSIGNED_IDS.stop <= first + count:
+            return _UNASSIGNED_IDS
+    return _SMALL_CONTAINER_IDS

@@ -64,7 +64,8 @@ def find_interpreter(for_all: bool = False) -> tuple[str, str]:
     for system_prefix in ("/usr/local", "/usr"):
         if os.path.exists(f"{system_prefix}/bin/{name}"):
             return f"{system_prefix}/bin/{name}", system_prefix
-    parts = [f"bin/{name}", f"lib/{name}", *(f"lib/{library.name}" for library in Path(prefix, "lib").glob("lib*.so*"))]
+    libraries = [f"lib/{library.name}" for library in Path(prefix, "lib").glob("lib*.so*")]
+    parts = [f"bin/{name}", f"lib/{name}", *libraries]
     copy = make_readable_copy(prefix, parts, leave_out=("site-packages", "test", "config-*"))
     return f"{copy}/bin/{name}", copy
 
@@ -76,11 +77,12 @@ def _packages(flavour: Flavour, for_all: bool) -> list[str]:
     names_by_folder: dict[str, list[str]] = {}  # copied together, since packages find their libraries next to them
     for path in flavour.packages:
         names_by_folder.setdefault(os.path.dirname(path), []).append(os.path.basename(path))
-    readable_folders = {
-        folder: make_readable_copy(folder, names) if find_closed_folder(folder) else folder
-        for folder, names in names_by_folder.items()
-    }
-    return [f"{readable_folders[folder]}/{name}" for folder, names in names_by_folder.items() for name in names]
+
+    paths = []
+    for folder, names in names_by_folder.items():
+        readable = make_readable_copy(folder, names) if find_closed_folder(folder) else folder
+        paths += [f"{readable}/{name}" for name in names]
+    return paths
 
 
 class Zygote:

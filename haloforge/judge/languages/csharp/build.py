@@ -43,11 +43,13 @@ _LIBRARY_USAGE_PATTERNS = {
 def has_main(code: str) -> bool:
     """Return whether the code has a static Main or top-level statements."""
     mask = mask_literals(code, "csharp", directives=True)
-    return bool(harness.MAIN_PATTERN.search(mask)) or any(
-        not find_scope_name(item) and not _DECLARATION.match(item.head)
-        for item in find_declarations(mask, "csharp")
-        if item.head
-    )
+    if harness.MAIN_PATTERN.search(mask):
+        return True
+    for item in find_declarations(mask, "csharp"):
+        is_statement = item.head and not find_scope_name(item) and not _DECLARATION.match(item.head)
+        if is_statement:
+            return True
+    return False
 
 
 def build_by_mono(unit: Unit) -> Build:
@@ -84,8 +86,12 @@ def _sdk(dotnet: str) -> tuple[str, str, str]:
     return str(compiler), references, json.dumps({"runtimeOptions": options})
 
 
+def _read_version_numbers(path: Path) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", str(path))]
+
+
 def _find_newest(root: Path, pattern: str) -> Path:
-    paths = sorted(root.glob(pattern), key=lambda path: [int(n) for n in re.findall(r"\d+", str(path))])
+    paths = sorted(root.glob(pattern), key=_read_version_numbers)
     if not paths:
         raise MissingTool(
             f"the verifier needs the .NET SDK, and {root} has no {pattern}; install the SDK, not a runtime"

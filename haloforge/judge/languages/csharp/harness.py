@@ -71,9 +71,11 @@ def _write_guard_member(mask: str, secret: HarnessSecret, in_class: bool) -> str
     """Return C# code that lists the types and extension methods which the masked tests use."""
     simple = [spelling for pattern, spelling in _FRAMEWORK_TYPES.items() if re.search(rf"(?<![\w.]){pattern}", mask)]
     qualified = {re.sub(r"\s", "", match[0]) for match in _QUALIFIED_NAME.finditer(mask)}
+    types = [f"typeof({name})" for name in simple + sorted(qualified & _KNOWN)]
     extensions = [f'"{name}"' for name in sorted(set(_EXTENSIONS.findall(mask)))]
-    types = ", ".join([*(f"typeof({name})" for name in [*simple, *sorted(qualified & _KNOWN)]), *extensions])
-    method = f"static object[] {secret.name}types() {{ return new object[] {{ {types} }}; }}"
+
+    elements = ", ".join(types + extensions)
+    method = f"static object[] {secret.name}types() {{ return new object[] {{ {elements} }}; }}"
     return method if in_class else f"static class {secret.name}between {{ internal {method} }}"
 
 

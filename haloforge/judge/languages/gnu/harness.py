@@ -91,7 +91,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
         lines += [f"#error {REFUSAL_TEXT} {what}" for what in _find_replaced(program, answer_macros)]
     lines += [f"#undef {name}" for name in macros_to_undefine]
     if language == "c":
-        lines += [f"#define {name} {int(name == 'true')}" for name in macros_to_undefine if name in _BOOLEAN_MACROS]
+        booleans = [name for name in macros_to_undefine if name in _BOOLEAN_MACROS]
+        lines += [f"#define {name} {int(name == 'true')}" for name in booleans]
 
     lines.append(_BEFORE_TESTS.replace("NAME", secret.name))
     if language == "c":
@@ -111,9 +112,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
         key_file: f"{secret.key}ULL\n",
         symbols_file: "".join(f"{name}\n" for name in sorted(protected)),
     }
-    return HarnessProgram(
-        files, program.main, 1, harness_files=(program.main, key_file, symbols_file, f"{symbols_file}.nm")
-    )
+    harness_files = (program.main, key_file, symbols_file, f"{symbols_file}.nm")
+    return HarnessProgram(files, program.main, 1, harness_files=harness_files)
 
 
 def name_symbols_file(name: str) -> str:
@@ -185,10 +185,10 @@ def _rename_main(tests: str, name: str) -> tuple[str, str]:
     call = f"{name}()" if takes_no_arguments else f"{name}(1, {name}_arguments)"
 
     # Only `main` returns 0 implicitly, so the renamed function needs a return statement.
+    ending = "" if returns_void else "return 0;"
+    new_head = head[: name_match.start()] + name + head[name_match.end() :]
     body = tests[main.brace : main.end - 1]
-    renamed = (
-        f"{head[: name_match.start()]}{name}{head[name_match.end() :]}{body}\n{'' if returns_void else 'return 0;'}\n}}"
-    )
+    renamed = f"{new_head}{body}\n{ending}\n}}"
     renamed_tests = tests[: main.start] + renamed + tests[main.end :]
     return renamed_tests, f"({call}, 0)" if returns_void else call
 
@@ -196,9 +196,12 @@ def _rename_main(tests: str, name: str) -> tuple[str, str]:
 def _replace_exits(tests: str, name: str) -> str:
     """Route the tests' exit calls through the harness, so that exit(0) proves as much as a return from main."""
     mask = mask_literals(tests, "cpp")
-    # After `void`, the name belongs to a prototype and is not a call.
-    calls = (call for call in _EXIT.finditer(mask) if not mask[: call.start()].rstrip().endswith("void"))
-    return replace_spans(tests, ((*call.span(), f"{name}_exit") for call in calls))
+    edits = []
+    for match in _EXIT.finditer(mask):
+        is_prototype = mask[: match.start()].rstrip().endswith("void")
+        if not is_prototype:
+            edits.append((*match.span(), f"{name}_exit"))
+    return replace_spans(tests, edits)
 
 
 # The harness uses syscall(), because an answer may well have a function called read or write.

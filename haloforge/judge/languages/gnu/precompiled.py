@@ -90,7 +90,7 @@ _CHUNK_BYTES = 16 * MIB
 """A precompiled header leaves its sandbox in pieces of this size, so that the verifier's memory stays small."""
 _HEADER = "preamble.h"
 _COMPILED = "preamble.h.gch"
-_ABOUT = "about.json"
+_METADATA = "about.json"
 _SEEN = "seen"
 
 _SAMPLE_DIAGNOSTIC = re.compile(rb"main\.\w+:|mold: |\S*ld: |\S*collect2: ")
@@ -177,7 +177,7 @@ class PrecompiledHeaders:
             return None
 
         try:
-            is_ready = self._there(known) or (self._count_use(known) and self._build(preamble, known, make_sandbox))
+            is_ready = self._is_cached(known) or (self._count_use(known) and self._build(preamble, known, make_sandbox))
         except SandboxFault:  # the sample's own sandbox will report it
             return None
         except OSError as e:
@@ -197,7 +197,8 @@ class PrecompiledHeaders:
         """
         outcome = sandbox.run([argv[0], *self.flags(preamble), *argv[1:]])
         names_cache = str(self.folder).encode() in outcome.stderr
-        if outcome.ended_by or (not names_cache and (outcome.ok or _SAMPLE_DIAGNOSTIC.match(outcome.stderr))):
+        is_unaffected = not names_cache and (outcome.ok or _SAMPLE_DIAGNOSTIC.match(outcome.stderr))
+        if outcome.ended_by or is_unaffected:
             return outcome
 
         retry = sandbox.run(argv)
@@ -210,7 +211,7 @@ class PrecompiledHeaders:
             )  # fmt: skip
         return replace(retry, cpu_s=retry.cpu_s + outcome.cpu_s)
 
-    def _there(self, known: _KnownPreamble) -> bool:
+    def _is_cached(self, known: _KnownPreamble) -> bool:
         """Return whether the folder holds an intact, up-to-date precompiled header."""
         now = time.monotonic()
         compiled = _file_identity(known.folder / _COMPILED)
@@ -218,16 +219,19 @@ class PrecompiledHeaders:
             return True
 
         try:
-            metadata = json.loads((known.folder / _ABOUT).read_text())
+            metadata = json.loads((known.folder / _METADATA).read_text())
             headers = [(str(path), tuple(identity)) for path, identity in metadata["headers"]]
             digest = metadata["sha256"]
         except (OSError, ValueError, LookupError, TypeError):
             known.compiled = ()
             return False
 
-        current = all(_file_identity(Path(path)) == identity for path, identity in headers)
+        headers_unchanged = all(_file_identity(Path(path)) == identity for path, identity in headers)
+        is_valid = bool(compiled) and headers_unchanged
         # Each process hashes the whole file once. That takes half a second, but a torn file would give wrong verdicts.
-        if compiled and current and (compiled == known.compiled or _digest(known.folder / _COMPILED) == digest):
+        if is_valid and compiled != known.compiled:
+            is_valid = _digest(known.folder / _COMPILED) == digest
+        if is_valid:
             known.compiled = compiled
             known.checked_at = now
             with contextlib.suppress(OSError):  # marks it as recently used, unless the folder is read-only
@@ -236,7 +240,7 @@ class PrecompiledHeaders:
 
         known.compiled = ()
         with contextlib.suppress(OSError):
-            (known.folder / _ABOUT).unlink()
+            (known.folder / _METADATA).unlink()
         return False
 
     def _count_use(self, known: _KnownPreamble) -> bool:
@@ -259,7 +263,7 @@ class PrecompiledHeaders:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 return False
-            if self._there(known):
+            if self._is_cached(known):
                 return True
 
             known.folder.chmod(0o755)
@@ -267,18 +271,20 @@ class PrecompiledHeaders:
             temp_file = known.folder / f"{_COMPILED}.new"
             _write(header, "".join(f"#include <{name}>\n" for name in preamble.headers).encode())
             try:
-                metadata = self._made(preamble, header, temp_file, make_sandbox)
+                metadata = self._compile(preamble, header, temp_file, make_sandbox)
                 if metadata:
                     os.replace(temp_file, known.folder / _COMPILED)
-                    _write(known.folder / _ABOUT, json.dumps(metadata).encode())
+                    _write(known.folder / _METADATA, json.dumps(metadata).encode())
             finally:
                 temp_file.unlink(missing_ok=True)
 
             known.refused = not metadata
             self._evict(known.folder)
-            return self._there(known)
+            return self._is_cached(known)
 
-    def _made(self, preamble: Preamble, header: Path, temp_file: Path, make_sandbox: SandboxMaker) -> dict[str, object]:
+    def _compile(
+        self, preamble: Preamble, header: Path, temp_file: Path, make_sandbox: SandboxMaker
+    ) -> dict[str, object]:
         """Compile `header` into `temp_file` in a new sandbox. Return its metadata, or {} if it does not compile."""
         dependencies = ("-MD", "-MF", "headers.d")
         with make_sandbox({}, _LIMITS) as build_sandbox:
@@ -326,7 +332,7 @@ class PrecompiledHeaders:
 
 
 def _key(preamble: Preamble) -> str:
-    """Hash all that a precompiled header depends on, except the headers' contents, which `_there` checks."""
+    """Hash all that a precompiled header depends on, except the headers' contents, which `_is_cached` checks."""
     compiler = find_tool_path(preamble.argv[0])
     identity = _file_identity(Path(compiler).resolve())
     inputs = [compiler, read_version(compiler), identity, preamble.argv, preamble.headers]

@@ -123,10 +123,16 @@ def ensure_archives(go: str, folder: Path, packages: tuple[str, ...] = ("std",))
 def _run_go(go: str, *args: str, cache: str = "") -> str:
     """Run the installed `go`, ignoring the user's settings and folders, and return its stdout."""
     environment = {
-        "PATH": os.environ.get("PATH", os.defpath), "GOENV": "off", "GOFLAGS": "-trimpath" if cache else "",
-        "GO111MODULE": "off", "GOTOOLCHAIN": "local", "CGO_ENABLED": "0", "GOPROXY": "off",
-        "GOCACHE": cache or "off", "GOPATH": "/nonexistent",
-    }  # fmt: skip
+        "PATH": os.environ.get("PATH", os.defpath),
+        "GOENV": "off",
+        "GOFLAGS": "-trimpath" if cache else "",
+        "GO111MODULE": "off",
+        "GOTOOLCHAIN": "local",
+        "CGO_ENABLED": "0",
+        "GOPROXY": "off",
+        "GOCACHE": cache or "off",
+        "GOPATH": "/nonexistent",
+    }
     result = run_tool([go, *args], text=True, cwd="/", env=environment)
     if result.returncode:
         raise MissingTool(f"{go} {args[0]} failed on this node: {result.stderr.strip()[-400:]}")

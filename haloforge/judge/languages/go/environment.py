@@ -28,7 +28,9 @@ def find_environment(request: Request, folder: str) -> Environment:
     result = run_tool(command, text=True, cwd="/", env=os.environ | {"GOTOOLCHAIN": "local"})
     if result.returncode:
         raise MissingTool(f"`go env` fails: {result.stderr.strip()[-400:]}")
-    root, modules = (os.path.realpath(json.loads(result.stdout)[name]) for name in ("GOROOT", "GOMODCACHE"))
+    go_env = json.loads(result.stdout)
+    root = os.path.realpath(go_env["GOROOT"])
+    modules = os.path.realpath(go_env["GOMODCACHE"])
 
     vendors = {normpath(f"{PROJECT}/{above}/vendor"): request.root / above / "vendor" for above in (folder, ".")}
     links = {name: str(path) for name, path in vendors.items() if (path / "modules.txt").exists()}
@@ -68,6 +70,7 @@ def _read_flags(command: str | None) -> list[str]:
     with suppress(ValueError):  # an unclosed quote, or too few words
         words = shlex.split((command or "go test").replace("-tags ", "-tags="))
         go, test, *flags = (word for word in words if word not in ("./...", "-v"))
-        if (go, test) == ("go", "test") and all(flag.startswith(("-tags=", "-mod=")) for flag in flags):
+        are_supported = all(flag.startswith(("-tags=", "-mod=")) for flag in flags)
+        if (go, test) == ("go", "test") and are_supported:
             return flags
     raise BadInput(f"--test-command is {command!r}; for Go it is `go test` with -tags or -mod")

@@ -196,10 +196,9 @@ def drive_packages(
             call = f"tests{number}.{example.name}"
             if example in package.examples:
                 call = f'ends({total}, "{package.folder}", {call})'
-                total = total + 1
-            example_rows += (
-                f'\t\t{{"{example.name}", {call}, {_quote(example.output)}, {str(example.unordered).lower()}}},\n'
-            )
+                total += 1
+            unordered = "true" if example.unordered else "false"
+            example_rows += f'\t\t{{"{example.name}", {call}, {_quote(example.output)}, {unordered}}},\n'
 
     start = "testing.Main(func(_, _ string) (bool, error) { return true, nil }, tests, nil, examples)"
     extra_imports = ""

@@ -46,11 +46,11 @@ def mend_imports(file: str, original: str, answer: str) -> str:
 
 
 def _list_imports(code: str) -> dict[str, str]:
-    return {
-        name or _name_package(path): path
-        for block in _IMPORT_DECLARATION.findall(code)
-        for name, path in _IMPORT_SPEC.findall(block)
-    }
+    imports = {}
+    for block in _IMPORT_DECLARATION.findall(code):
+        for alias, path in _IMPORT_SPEC.findall(block):
+            imports[alias or _name_package(path)] = path
+    return imports
 
 
 def _list_qualifiers(code: str) -> set[str]:

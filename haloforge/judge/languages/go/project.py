@@ -237,8 +237,10 @@ def _list_constraints(text: str) -> list[str]:
 
 def _is_met(condition: str, tags: set[str]) -> bool:
     """Evaluate a build constraint: replace tags by 1 or 0, then reduce parentheses from the inside out."""
-    text = re.sub(r"[\w.]+", lambda tag: str(int(tag[0] in tags)), f"({''.join(condition.split())})")
+    text = "(" + "".join(condition.split()) + ")"
+    text = re.sub(r"[\w.]+", lambda tag: "1" if tag[0] in tags else "0", text)
     while inner := re.search(r"\(([^()]*)\)", text):
-        met = any(set(option.split("&&")) <= {"1", "!0"} for option in inner[1].split("||"))
-        text = text.replace(inner[0], str(int(met)))
+        alternatives = inner[1].split("||")
+        is_met = any(set(terms.split("&&")) <= {"1", "!0"} for terms in alternatives)
+        text = text.replace(inner[0], "1" if is_met else "0")
     return text == "1"

@@ -50,7 +50,8 @@ class GoSuite(CompiledSuite):
     def _list_packages(self) -> list[str]:
         """Return the packages that have tests, as `./...` finds them."""
         names = [relpath(name, self.part.folder) for name in self.project.files if name.endswith((".go", "go.mod"))]
-        nested_modules = tuple(f"{dirname(name)}/" for name in names if basename(name) == "go.mod" and dirname(name))
+        module_folders = [dirname(name) for name in names if basename(name) == "go.mod"]
+        nested_modules = tuple(f"{folder}/" for folder in module_folders if folder)
 
         packages = set()
         for name in names:

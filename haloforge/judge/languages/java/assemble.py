@@ -50,4 +50,5 @@ def _has_method(code: str, name: str, task: Assembly) -> bool:
 
 def _drop_classes(code: str, tests: str) -> str:
     test_classes = {name for name, _ in list_classes(tests)}
-    return remove_spans(code, [(span.start, span.end) for name, span in list_classes(code) if name in test_classes])
+    duplicates = [(span.start, span.end) for name, span in list_classes(code) if name in test_classes]
+    return remove_spans(code, duplicates)

@@ -46,10 +46,11 @@ def build(unit: Unit) -> Build:
     arguments = (*_FLAGS, _INLINE_CONCAT, *_choose_warnings(unit), *classpath, *unit.cflags, *sources)
     heap = (f"-Xmx{MEMORY_MB}m", "-Xss64m", "-Dstdout.encoding=UTF-8")
     main = ("-ea", f"p{unit.entry}.{unit.entry}") if unit.entry else (find_main_class(code),)
+    javac = (find_jdk_program("javac"), *(f"-J{flag}" for flag in _COMPILER_JVM), *arguments)
     return Build(
-        ((find_jdk_program("javac"), *(f"-J{flag}" for flag in _COMPILER_JVM), *arguments),),
-        files,
-        (*list_settings(), *mounts),
+        commands=(javac,),
+        files=files,
+        mounts=(*list_settings(), *mounts),
         resident=None if mounts else ServerBuild(_describe_server, arguments, ".java"),
         run=(find_jdk_program("java"), *_JVM, *heap, *classpath, *main),
     )

@@ -36,7 +36,8 @@ class Library(NamedTuple):
 
 def list_packages(imports: Iterable[str]) -> list[str]:
     """Return the packages of these import lines, without the JDK's and JUnit's."""
-    return sorted({match[1].rstrip(".") for line in imports if (match := _LIBRARY_IMPORT.match(line))})
+    matches = map(_LIBRARY_IMPORT.match, imports)
+    return sorted({match[1].rstrip(".") for match in matches if match})
 
 
 @cache

@@ -132,15 +132,19 @@ def _guard_equals(code: str, secret: HarnessSecret) -> str:
 def _guard_tests(tests: str, mask: str, secret: HarnessSecret) -> str:
     """Give the tests' main its secret name, and route `System.exit` and failed asserts through the harness."""
     edits = [(*match.span(1), f"{secret.name}main") for match in _MAIN.finditer(mask)]
-    edits += [(*match.span(), f"{secret.name}.exit(0x{secret.failure_key:x}L, ") for match in _EXIT.finditer(mask)]
+    exit_call = f"{secret.name}.exit(0x{secret.failure_key:x}L, "
+    edits += [(*match.span(), exit_call) for match in _EXIT.finditer(mask)]
 
     # `assert x : message;` becomes `{ if (!(x)) throw NAME.fail(message); }`.
     for match in re.finditer(r"\bassert\b", mask):
         colon, end = _find_end(mask, match.end())
         throws = f")) throw {secret.name}.fail("
         edits.append((*match.span(), "{ if (!("))
-        edits += [(colon, colon + 1, throws)] if colon else []
-        edits.append((end, end + 1, "); }" if colon else f'{throws}"an assertion failed"); }}'))
+        if colon:
+            edits.append((colon, colon + 1, throws))
+            edits.append((end, end + 1, "); }"))
+        else:
+            edits.append((end, end + 1, f'{throws}"an assertion failed"); }}'))
     return replace_spans(tests, edits)
 
 

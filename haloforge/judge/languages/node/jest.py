@@ -109,9 +109,13 @@ def list_lacking(tests: str) -> Iterator[str]:
     # Names imported from the runner's module.
     for item in ",".join(_RUNNER_IMPORT.findall(tests)).split(","):
         words = item.replace(":", " ").split()
-        is_unknown = words and words[0][0].islower() and words[0] not in {*GLOBALS, *AMBIGUOUS_GLOBALS, "type"}
-        if is_unknown and re.search(rf"{_NOT_A_MEMBER}{words[-1]}\b", mask):
-            yield words[0]
+        if not words:
+            continue
+        imported_name = words[0]
+        local_name = words[-1]
+        is_unknown = imported_name[0].islower() and imported_name not in {*GLOBALS, *AMBIGUOUS_GLOBALS, "type"}
+        if is_unknown and re.search(rf"{_NOT_A_MEMBER}{local_name}\b", mask):
+            yield imported_name
 
     yield from _OTHER_UNSUPPORTED.findall(mask)
     yield from (f"spy on Array.prototype.{name}" for name in _SPY_ON_JEST.findall(tests))

@@ -45,17 +45,21 @@ process.haloforgeCount = (number) => seen.has(number) || (seen.add(number), appe
 _ONE_WORKER = [f"VITEST_{end}_{kind}=1" for end in ("MIN", "MAX") for kind in ("FORKS", "THREADS", "WORKERS")]
 
 
+def _may_hold_tests(path: str) -> bool:
+    is_script = re.search(r"(?<!\.d)(?<!-d)\.[cm]?[jt]sx?$", path)  # not a file of types or of type tests
+    if not is_script or "node_modules/" in path:
+        return False
+    return layout.is_test_file(path) or bool(_IN_TEST_FOLDER.fullmatch(path))
+
+
 class NodeSuite(FileSuite):
     def list_test_files(self) -> list[str]:
-        return [
-            path
-            for path, (_, content) in self.project.files.items()
-            if layout.is_inside(path, self.part.folder)
-            and re.search(r"(?<!\.d)(?<!-d)\.[cm]?[jt]sx?$", path)
-            and (layout.is_test_file(path) or _IN_TEST_FOLDER.fullmatch(path))
-            and "node_modules/" not in path
-            and _DEFINES_TESTS.search(content)
-        ]
+        test_files = []
+        for path, (_, content) in self.project.files.items():
+            is_candidate = layout.is_inside(path, self.part.folder) and _may_hold_tests(path)
+            if is_candidate and _DEFINES_TESTS.search(content):
+                test_files.append(path)
+        return test_files
 
     def add_counters(self, text: str, numbers: Mapping[int, int]) -> str:
         rows = re.sub(r"\A#!.*", "", text).split("\n")
@@ -118,7 +122,8 @@ class NodeSuite(FileSuite):
             flags = ["--run", "--bail=0", "--coverage.enabled=false", "--reporter=json", f"--outputFile={REPORT}"]
             flags.append(f"--reporter={HOME}/vitest_reporter.mjs")
         if names and runner != NODE_TEST:  # node:test matches each level of a nested name separately
-            flags.insert(0, f"--{'grep' if runner == MOCHA else 'testNamePattern'}={_write_pattern(names)}")
+            filter_flag = "--grep" if runner == MOCHA else "--testNamePattern"
+            flags.insert(0, f"{filter_flag}={_write_pattern(names)}")
 
         options = f"{self.part.environment.variables.get('NODE_OPTIONS', '')} --require {HOME}/counter.cjs"
         options += f" --require {HOME}/watch.cjs"
@@ -127,9 +132,10 @@ class NodeSuite(FileSuite):
         if runner not in (JEST, VITEST):  # only jest and vitest start slowly enough to need a warm process
             return Command([*cold_start, *command], [*flags, *paths])
 
-        index = next(index for index, word in enumerate(command) if index and not word.startswith("-"))
-        node = command[:index]
-        entry, *runner_flags = command[index:]
+        # The command is node, its flags, the runner's entry script, and the runner's flags.
+        entry_index = next(index for index in range(1, len(command)) if not command[index].startswith("-"))
+        node = command[:entry_index]
+        entry, *runner_flags = command[entry_index:]
         warm_start = [*env, f"NODE_OPTIONS={options}", *node, f"{HOME}/warm.cjs", runner, entry]
         return Command([*cold_start, *node, entry], [*runner_flags, *flags, *paths], warm_start)
 

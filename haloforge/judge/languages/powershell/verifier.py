@@ -78,14 +78,14 @@ class PowerShellVerifier(Verifier):
                     f"verifier powershell only parses, and prompt {task.id!r} has tests ({task.tests_kind}); leave "
                     "them out, or judge it with a class of your own"
                 )
-            self._known(task.language)
+            self._require_powershell(task.language)
 
-    def _known(self, language: str | None) -> None:
+    def _require_powershell(self, language: str | None) -> None:
         if (language or "any").lower() != "any" and parse_language(language) != "powershell":
             raise BadInput(f"verifier powershell cannot judge {language}; it knows powershell")
 
     def required_tools(self, language: str) -> tuple[str, ...]:
-        self._known(language)
+        self._require_powershell(language)
         return (find_tool_path(PWSH),) if _choose_parser() == PWSH else ()
 
     def prepare(self, languages: Sequence[str] = ()) -> str:
@@ -116,10 +116,11 @@ class PowerShellVerifier(Verifier):
         return trial.result()
 
     def _parse(self, trial: Trial) -> None:
-        trial.metadata["parser"] = parser = _choose_parser()
-        error, trial.cpu_s = (self._parse_with_pwsh if parser == PWSH else self._parse_with_tree_sitter)(
-            trial.program.code
-        )
+        parser = _choose_parser()
+        trial.metadata["parser"] = parser
+        parse = self._parse_with_pwsh if parser == PWSH else self._parse_with_tree_sitter
+        error, trial.cpu_s = parse(trial.program.code)
+
         trial.level = self.level
         trial.trust = "build"
         trial.error = make_printable(error) if error else None

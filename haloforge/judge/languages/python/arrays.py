@@ -31,11 +31,8 @@ def encode_array(value: Any) -> list[Any] | None:
 def decode_array(value: Any) -> Any:
     """Decode an exact ndarray or scalar. Raises TypeError, ValueError or ArithmeticError if `value` is malformed."""
     kind, shape, flat = value
-    if (
-        type(kind) is not str
-        or type(flat) is not list
-        or not (kind in _NUMERIC_DTYPES or _STRING_DTYPE.fullmatch(kind))
-    ):
+    is_known_dtype = type(kind) is str and (kind in _NUMERIC_DTYPES or _STRING_DTYPE.fullmatch(kind))
+    if not is_known_dtype or type(flat) is not list:
         raise ValueError("an invalid array")
     if kind[0] == "U" and len(flat) * np.dtype(kind).itemsize > MAX_TEXT_BYTES:
         raise ValueError("an array with texts that are too long")

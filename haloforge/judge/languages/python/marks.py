@@ -42,8 +42,7 @@ class MarkInserter(ast.NodeTransformer):
 
     def _add_marks(self, node: ast.stmt) -> list[ast.stmt]:
         """Return the statements that replace `node`."""
-        # In `try: f(); assert False / except E: ...`, the check passes by reaching a handler.
-        if isinstance(node, ast.Try) and node.handlers and any(map(_always_fails, node.body[-1:] + node.orelse[-1:])):
+        if isinstance(node, ast.Try) and _expects_exception(node):
             number = self._number()
             for handler in node.handlers:
                 handler.body.insert(0, _make_mark(number))
@@ -57,15 +56,15 @@ class MarkInserter(ast.NodeTransformer):
         number = self._number()
         if not any(map(_may_fail, self.within)):
             reraise = ast.copy_location(ast.Raise(), node)
-            handler_node = ast.copy_location(
-                ast.ExceptHandler(None, None, [_make_mark(number, "__failed__"), reraise]), node
-            )
-            node = ast.copy_location(ast.Try([node], [handler_node], [], []), node)
+            on_failure = ast.ExceptHandler(type=None, name=None, body=[_make_mark(number, "__failed__"), reraise])
+            ast.copy_location(on_failure, node)
+            guarded = ast.Try(body=[node], handlers=[on_failure], orelse=[], finalbody=[])
+            node = ast.copy_location(guarded, node)
         return [node, _make_mark(number)]
 
     def _number(self) -> int:
         number = self.count
-        self.count = self.count + 1
+        self.count += 1
         if not any(isinstance(ancestor, _BRANCHES) for ancestor in self.within):
             self.steady.add(number)
             names = [ancestor.name if isinstance(ancestor, FUNCTION_NODES) else "" for ancestor in self.within[1:]]
@@ -74,13 +73,22 @@ class MarkInserter(ast.NodeTransformer):
         return number
 
 
+def _expects_exception(node: ast.Try) -> bool:
+    """Whether this is a check like `try: f(); assert False / except E: ...`, which passes by reaching a handler."""
+    last_statements = node.body[-1:] + node.orelse[-1:]
+    return bool(node.handlers) and any(map(_always_fails, last_statements))
+
+
+def _contains_return(statement: ast.stmt) -> bool:
+    return any(isinstance(node, ast.Return) for node in ast.walk(statement))
+
+
 def _close_tries(statements: list[ast.stmt]) -> list[ast.stmt]:
     """Turn `try: f() / except E: return`, followed by a failure, into a check by moving the failure to its `else`."""
     match statements[-2:]:
         case [ast.Try(orelse=[], finalbody=[]) as tried, last] if _always_fails(last):
-            if all(isinstance(handler.body[-1], ast.Return) for handler in tried.handlers) and not any(
-                isinstance(node, ast.Return) for part in tried.body for node in ast.walk(part)
-            ):
+            handlers_return = all(isinstance(handler.body[-1], ast.Return) for handler in tried.handlers)
+            if handlers_return and not any(map(_contains_return, tried.body)):
                 tried.orelse = [last]
                 return statements[:-1]
     return statements
@@ -121,4 +129,6 @@ def _name_callee(node: ast.AST) -> str:
 def _always_fails(node: ast.stmt) -> bool:
     if isinstance(node, ast.Assert):
         return isinstance(node.test, ast.Constant) and not node.test.value
-    return isinstance(node, ast.Raise) or (isinstance(node, ast.Expr) and _name_callee(node.value) == "fail")
+    if isinstance(node, ast.Expr):
+        return _name_callee(node.value) == "fail"
+    return isinstance(node, ast.Raise)

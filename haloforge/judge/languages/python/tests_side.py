@@ -247,14 +247,17 @@ class RemoteSolution:
         self.reader.nan = False
         self.reader.empty = ""
         self.containers.label = label
-        tag = next(iter(json_value)) if type(json_value) is dict and len(json_value) == 1 else ""
-        if tag in ("a", "ax", "ai"):
+
+        is_tagged = type(json_value) is dict and len(json_value) == 1
+        tag = next(iter(json_value)) if is_tagged else ""
+        if tag in ("a", "ax", "ai"):  # an awaitable's result, its exception, or an async iterator's items
             inner = json_value[tag]
             awaited: Any = self._exception(inner) if tag == "ax" else self.reader.read(inner)
             value = _async_iterator(awaited) if tag == "ai" else _awaitable(awaited, tag == "ax")
             self.found.add("awaitable")
         else:
             value = self.reader.read(json_value)
+
         if self.reader.nan or self.wire.nan:
             self.found.add("NaN")
         if self.reader.empty and "numpy" in sys.modules and tag != "X":

@@ -226,9 +226,8 @@ class PythonTests(Verifier):
         """Plan the task's suite, and run its reference, if any, to choose between two sandboxes and one process."""
         reference = assemble_answer(Answer(task.reference, task), "python").code if task.reference else None
         program = assemble_answer(Answer("", task, True), "python")
-        modules = frozenset(
-            name.partition(".")[0] for name in self._list_mounted_packages() if not name.endswith("-info")
-        )
+        entries = self._list_mounted_packages()
+        modules = frozenset(name.partition(".")[0] for name in entries if not name.endswith("-info"))
         try:
             suite = plans.plan_suite(task, program.tests, program.names, reference, self.kind, modules)
             if task.tests_kind != "files":
@@ -356,9 +355,12 @@ class PythonTests(Verifier):
         if self.mounts or not type(self).__module__.startswith("haloforge."):
             return None
         return {
-            "level": self.level, "machine": platform.machine(), "python": sys.version, "pytest": pytest_version(),
+            "level": self.level,
+            "machine": platform.machine(),
+            "python": sys.version,
+            "pytest": pytest_version(),
             "packages": [name for name in self._list_mounted_packages() if name.endswith(".dist-info")],
-        }  # fmt: skip
+        }
 
     def cleanup(self) -> None:
         self._idle_sandboxes.close()

@@ -258,9 +258,9 @@ def _pairs(values: dict[Any, Any], writer: Writer, depth: int) -> list[Any]:
 
 def _fields(value: tuple[Any, ...]) -> list[str] | None:
     fields = getattr(type(value), "_fields", None)
-    if isinstance(fields, tuple) and len(fields) == len(value) and all(type(name) is str for name in fields):
-        return list(fields)
-    return None
+    if not isinstance(fields, tuple) or len(fields) != len(value):
+        return None
+    return list(fields) if all(type(name) is str for name in fields) else None
 
 
 def _dict(value: dict[Any, Any], writer: Writer, depth: int) -> Any:

@@ -68,7 +68,8 @@ class _Report:
 
 os.environ["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
 _REPORT = _Report()
-_SESSION = start_session([*_ARGUMENTS, *(word for name in _DISABLED_PLUGINS for word in ("-p", f"no:{name}"))], _REPORT)
+_PLUGIN_FLAGS = [word for name in _DISABLED_PLUGINS for word in ("-p", f"no:{name}")]
+_SESSION = start_session([*_ARGUMENTS, *_PLUGIN_FLAGS], _REPORT)
 
 
 def run(suite: dict[str, Any], describe_error: Callable[[BaseException], str]) -> dict[str, Any]:

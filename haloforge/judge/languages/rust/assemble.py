@@ -21,11 +21,12 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
 
     open_prompt = task.find_open_prompt()
     prompt_length = len(open_prompt.code) if open_prompt and code.startswith(open_prompt.code) else 0
-    spans_to_remove = [
-        (item.start, item.end)
-        for item in task.items(task.mask(code))
-        if (tests and _is_own_test(item)) or (item.end <= prompt_length and _is_foreign_use(item))
-    ]
+    spans_to_remove = []
+    for item in task.items(task.mask(code)):
+        is_replaced_by_tests = tests and _is_own_test(item)
+        is_unavailable_import = item.end <= prompt_length and _is_foreign_use(item)
+        if is_replaced_by_tests or is_unavailable_import:
+            spans_to_remove.append((item.start, item.end))
     code = remove_spans(code, spans_to_remove)
     return Parts(code if prompt_length else task.add_needed(code), tests, checks)
 

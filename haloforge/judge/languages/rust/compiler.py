@@ -48,16 +48,21 @@ def build_rustc_command(
     # Integer overflow panics in tests, as under cargo test, and wraps in whole programs, as on online judges.
     argv.append(f"-Cdebug-assertions={'on' if level == QUICK else 'off'}")
 
-    argv += [f"--edition={edition}"] if edition else []
-    argv += [f"--crate-name={name}"] if name else []
-    argv += [] if warn else ["-Awarnings"]
-    argv += ["--emit=metadata"] if check_only else []
+    if edition:
+        argv.append(f"--edition={edition}")
+    if name:
+        argv.append(f"--crate-name={name}")
+    if not warn:
+        argv.append("-Awarnings")
+    if check_only:
+        argv.append("--emit=metadata")
 
     for cfg in cfgs:
         argv += ["--cfg", cfg]
-    argv += ["-L", "."] if externs else []
-    for crate, path in (externs or {}).items():
-        argv += ["--extern", f"{crate}={path}"]
+    if externs:
+        argv += ["-L", "."]
+        for crate, path in externs.items():
+            argv += ["--extern", f"{crate}={path}"]
     return (*argv, *flags)
 
 
@@ -69,4 +74,6 @@ def has_edition_2024() -> bool:
 
 @cache
 def _linker_flags() -> tuple[str, ...]:
-    return tuple(f"-Clink-arg={flag}" for flag in find_linker_flags(find_tool_path("gcc"))) if has_tool("gcc") else ()
+    if not has_tool("gcc"):
+        return ()
+    return tuple(f"-Clink-arg={flag}" for flag in find_linker_flags(find_tool_path("gcc")))

@@ -76,6 +76,17 @@ class DrivableTests:
     total: int
 
 
+@dataclass(frozen=True, slots=True)
+class _Attribute:
+    """A #[test], #[ignore], #[should_panic] or #[cfg], with its span in the tests."""
+
+    name: str
+    text: str
+    """The condition of a `cfg`, and the whole content of any other attribute."""
+    start: int
+    end: int
+
+
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Join the harness's main, the tests and the answer. The tests come last if they use the answer's macros."""
     tests = program.tests
@@ -147,34 +158,32 @@ def instrument_tests(
     edits: list[tuple[int, int, str]] = []
     total = tests_seen = 0
 
-    def is_enabled(item: Declaration) -> bool:
-        return all(is_condition_met(text, cfgs) for kind, text, *_ in _attributes(item, tests) if kind == "cfg")
-
     def instrument_module(start: int, end: int, prefix: str = "") -> str:
         """Record the edits for one module, and return the expression that runs its tests and sums the passes."""
         nonlocal total, tests_seen
         calls = []
         for item in find_declarations(mask, "rust", start, end):
             name = find_function_name(item, "rust")
-            attributes = list(_attributes(item, tests))
+            attributes = list(_find_attributes(item, tests))
             if scope := _MODULE.search(item.head):
                 total_before = total
                 if item.brace < 0:
                     total += follow(prefix + scope[1]) if follow else 0
                 elif inner_calls := instrument_module(item.brace + 1, item.end - 1, f"{prefix}{scope[1]}/"):
-                    edits.append((item.end - 1, item.end - 1, _table(inner_calls, secret)))
-                if total > total_before and is_enabled(item):
+                    edits.append((item.end - 1, item.end - 1, _write_tests_function(inner_calls, secret)))
+                if total > total_before and _is_compiled(attributes, cfgs):
                     calls.append(f"{scope[1]}::{secret.name}_tests()")
                 else:
                     total = total_before
-            elif name and any(kind == "test" for kind, *_ in attributes):
+            elif name and _read_attribute(attributes, "test") is not None:
                 tests_seen += 1
-                edits.extend((at, till, "#[cfg(test)]") for kind, _, at, till in attributes if kind != "cfg")
-                skipped = any(kind == "ignore" for kind, *_ in attributes) == (ignored == "skip")
-                if is_enabled(item) and (ignored == "include" or not skipped):
+                for attribute in attributes:
+                    if attribute.name != "cfg":
+                        edits.append((attribute.start, attribute.end, "#[cfg(test)]"))
+                if _is_compiled(attributes, cfgs) and _is_selected(attributes, ignored):
                     total += 1
-                    panics = next((text for kind, text, *_ in attributes if kind == "should_panic"), None)
-                    calls.append(f"crate::{secret.name}::passes({name}, {_write_expected_panic(panics, secret)})")
+                    expected_panic = _write_expected_panic(_read_attribute(attributes, "should_panic"), secret)
+                    calls.append(f"crate::{secret.name}::passes({name}, {expected_panic})")
         return " + ".join(calls)
 
     calls = instrument_module(0, len(mask))
@@ -182,8 +191,10 @@ def instrument_tests(
         raise UnsupportedTests(
             "some tests cannot be called by name: a macro makes them, or they are marked with another #[…test]"
         )
-    edits.append((len(tests), len(tests), "\n" + _table(calls or "0", secret)))
-    return DrivableTests(replace_spans(tests, edits if follow else [*edits, *_list_std_edits(mask, secret)]), total)
+    edits.append((len(tests), len(tests), "\n" + _write_tests_function(calls or "0", secret)))
+    if not follow:
+        edits += _list_std_edits(mask, secret)
+    return DrivableTests(replace_spans(tests, edits), total)
 
 
 def qualify_std(tests: str, secret: HarnessSecret) -> str:
@@ -197,7 +208,7 @@ def is_condition_met(cfg: str, cfgs: frozenset[str]) -> bool:
     match = re.fullmatch(r"(all|any|not)\s*\((.*)\)", cfg, re.S)
     if match:
         operator, operands = match.groups()
-        results = [is_condition_met(part, cfgs) for part in _split(operands)]
+        results = [is_condition_met(part, cfgs) for part in _split_operands(operands)]
         if operator == "not":
             return not results[0]
         return all(results) if operator == "all" else any(results)
@@ -226,7 +237,7 @@ def build_harness(secret: HarnessSecret, tests: str) -> str:
     return text.replace("BYTES", str(NONCE_BYTES))
 
 
-def _split(text: str) -> list[str]:
+def _split_operands(text: str) -> list[str]:
     """Split `text` at commas outside parentheses."""
     parts = [""]
     depth = 0
@@ -239,17 +250,32 @@ def _split(text: str) -> list[str]:
     return [part for part in parts if part.strip()]
 
 
-def _attributes(item: Declaration, tests: str) -> Iterator[tuple[str, str, int, int]]:
-    """Yield (name, text, start, end) for each test-related attribute of `item`.
-
-    `text` is the condition of a `cfg`, and the whole content of any other attribute.
-    """
+def _find_attributes(item: Declaration, tests: str) -> Iterator[_Attribute]:
     for match in _ATTRIBUTE.finditer(item.head):
-        end = _find_attribute_end(item.head, match.end())
-        at = item.start + match.start()
-        till = item.start + end
-        text = tests[item.start + match.start(1) : till - 1]
-        yield match[1], text[text.find("(") + 1 : text.rfind(")")] if match[1] == "cfg" else text, at, till
+        name = match[1]
+        start = item.start + match.start()
+        end = item.start + _find_attribute_end(item.head, match.end())
+        text = tests[item.start + match.start(1) : end - 1]
+        if name == "cfg":
+            text = text[text.find("(") + 1 : text.rfind(")")]
+        yield _Attribute(name, text, start, end)
+
+
+def _read_attribute(attributes: list[_Attribute], name: str) -> str | None:
+    """Return the text of the first attribute of this name, if there is one."""
+    return next((attribute.text for attribute in attributes if attribute.name == name), None)
+
+
+def _is_compiled(attributes: list[_Attribute], cfgs: frozenset[str]) -> bool:
+    return all(is_condition_met(attribute.text, cfgs) for attribute in attributes if attribute.name == "cfg")
+
+
+def _is_selected(attributes: list[_Attribute], ignored: str) -> bool:
+    """Whether a test runs, given what to do with #[ignore] tests: "include", "skip", or run "only" those."""
+    if ignored == "include":
+        return True
+    is_ignored = _read_attribute(attributes, "ignore") is not None
+    return not is_ignored if ignored == "skip" else is_ignored
 
 
 def _find_attribute_end(text: str, at: int) -> int:
@@ -267,7 +293,8 @@ def _write_expected_panic(attribute: str | None, secret: HarnessSecret) -> str:
     if attribute is None:
         return f"{option}::None"
     expected = _EXPECTED_PANIC.search(attribute)
-    return f"{option}::Some({expected[1] if expected else chr(34) * 2})"
+    message = expected[1] if expected else '""'
+    return f"{option}::Some({message})"
 
 
 def qualify_u64(secret: HarnessSecret) -> str:
@@ -275,7 +302,7 @@ def qualify_u64(secret: HarnessSecret) -> str:
     return f"::{secret.name}_std::primitive::u64"
 
 
-def _table(calls: str, secret: HarnessSecret) -> str:
+def _write_tests_function(calls: str, secret: HarnessSecret) -> str:
     """Return a module's `<secret>_tests` function, whose body is `calls`."""
     return f"#[cfg(test)] pub fn {secret.name}_tests() -> {qualify_u64(secret)} {{ {calls} }}\n"
 
@@ -304,12 +331,12 @@ def _rename_tests_main(tests: str, secret: HarnessSecret) -> str:
     mains = [item for item in find_declarations(mask, "rust") if find_function_name(item, "rust") == "main"]
     if len(mains) != 1:
         raise UnsupportedTests(f"the tests have {len(mains)} functions called main; expected one")
-    edits = [(*_main_name(mains[0]), f"{secret.name}_main"), *_list_std_edits(mask, secret)]
+    edits = [(*_find_main_span(mains[0]), f"{secret.name}_main"), *_list_std_edits(mask, secret)]
     call = f"crate::{secret.name}::passes({secret.name}_main, {_write_expected_panic(None, secret)})"
-    return replace_spans(tests, edits) + "\n" + _table(call, secret)
+    return replace_spans(tests, edits) + "\n" + _write_tests_function(call, secret)
 
 
-def _main_name(item: Declaration) -> tuple[int, int]:
+def _find_main_span(item: Declaration) -> tuple[int, int]:
     match = list(_MAIN.finditer(item.head))[-1]
     return item.start + match.start(1), item.start + match.end(1)
 
@@ -319,7 +346,10 @@ def _disable_main(code: str, secret: HarnessSecret) -> str:
     edits = []
     for item in find_declarations(mask_literals(code, "rust"), "rust"):
         if find_function_name(item, "rust") == "main":
-            edits += [(item.start, item.start, "#[allow(dead_code)] "), (*_main_name(item), f"{secret.name}_unused")]
+            edits += [
+                (item.start, item.start, "#[allow(dead_code)] "),
+                (*_find_main_span(item), f"{secret.name}_unused"),
+            ]
     return replace_spans(code, edits)
 
 

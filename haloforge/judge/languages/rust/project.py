@@ -48,7 +48,7 @@ class _Command:
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Return the project in `program.files` with its harness and build commands. Raises UnsupportedTests."""
-    command = _read(parse_test_arguments(program.cmd, "cargo", "test"))
+    command = _parse_command(parse_test_arguments(program.cmd, "cargo", "test"))
     manifest = _manifest(program)
     cfgs = _resolve_features(manifest.get("features", {}), command)
     package = manifest["package"]
@@ -131,10 +131,11 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     return HarnessProgram(files, targets[-1], total, tuple(commands), tuple(sorted(harness_files)))
 
 
-def _read(words: Sequence[str]) -> _Command:
+def _parse_command(words: Sequence[str]) -> _Command:
     command = _Command()
     rest = iter(words)
-    for word in (cargo_words := takewhile(lambda word: word != "--", rest)):
+    cargo_words = takewhile(lambda word: word != "--", rest)
+    for word in cargo_words:
         name, _, value = word.partition("=")
         if name in ("--features", "-F"):
             command.features += re.split(r"[\s,]+", (value or next(cargo_words, "")).strip())
@@ -245,7 +246,8 @@ def _refuse_unsupported_tests(program: Program, root: str, targets: list[str], s
             continue
         if "CARGO_BIN_EXE" in text:
             raise UnsupportedTests(f"{name} starts a program that cargo builds")
-        if name.endswith(".rs") and name not in (*targets, *sources) and _TEST.search(mask_literals(text, "rust")):
+        is_outside_harness = name.endswith(".rs") and name not in (*targets, *sources)
+        if is_outside_harness and _TEST.search(mask_literals(text, "rust")):
             raise UnsupportedTests(f"{name} has tests that only cargo finds")
     if root not in program.files:
         raise UnsupportedTests(f"the project has no library at {root}")
@@ -267,8 +269,10 @@ class UnitTests:
 
         def follow(module: str) -> int:
             below = posixpath.join(folder, module)
-            file = next((name for name in (f"{below}.rs", f"{below}/mod.rs") if name in self.sources), None)
-            return self.instrument(file, below) if file else 0
+            for file in (f"{below}.rs", f"{below}/mod.rs"):
+                if file in self.sources:
+                    return self.instrument(file, below)
+            return 0
 
         text = _STRICT_LINT.sub(r"\1allow", self.sources[path])
         tests = harness.instrument_tests(text, self.secret, self.cfgs, self.ignored, follow)

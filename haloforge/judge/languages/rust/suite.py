@@ -101,7 +101,8 @@ class RustSuite(CompiledSuite):
             why = f"the dependencies of {self.project.name} are not fetched; run `cargo fetch` in its folder"
         else:
             why = f"the tests of {self.project.name} do not build; `cargo test --offline` must work in its folder"
-        return why + quote_end("\n".join([built.output, *(f"{path}: {error}" for path, _, error in built.errors[:3])]))
+        first_errors = [f"{path}: {error}" for path, _, error in built.errors[:3]]
+        return why + quote_end("\n".join([built.output, *first_errors]))
 
     def parse_names(self, listed: str) -> list[str]:
         return re.findall(r"^(\S+): test$", listed, re.M)

@@ -19,7 +19,9 @@ def locate_rustc(path: str) -> Tool | None:
     for sysroot in (ask_tool(path, "--print", "sysroot"), *_rustup_toolchains()):
         if sysroot and os.access(f"{sysroot}/bin/rustc", os.X_OK):
             root = Path(sysroot).resolve()
-            libraries = [f"lib/{path.name}" for name in _RUST_LIBRARIES for path in sorted((root / "lib").glob(name))]
+            libraries = []
+            for pattern in _RUST_LIBRARIES:
+                libraries += [f"lib/{library.name}" for library in sorted((root / "lib").glob(pattern))]
             return make_tool(root, "bin/rustc", ["lib/rustlib", *libraries])
     return None
 

@@ -55,7 +55,8 @@ def locate_store() -> Path:
     folder = (paths.home() / "cache" / "databases").resolve()
     with stop_on_write_error(folder):
         folder.mkdir(0o711, parents=True, exist_ok=True)
-        if os.geteuid() == 0 and sandbox.level(True) != sandbox.NS and find_closed_folder(str(folder)):
+        needs_open_folder = os.geteuid() == 0 and sandbox.level(True) != sandbox.NS
+        if needs_open_folder and find_closed_folder(str(folder)):
             folder = SHARED_CACHE / "databases"
             folder.mkdir(0o711, parents=True, exist_ok=True)
         if folder.stat().st_mode & 0o777 != 0o711:
@@ -120,7 +121,11 @@ def find_snapshot(path: str, digest: str) -> Path:
         MissingTool: this machine has neither the snapshot nor the unchanged file.
     """
     snapshot = locate_store() / digest / SNAPSHOT
-    if not snapshot.is_file() and not (Path(path).is_file() and store_database(Path(path))[0] == digest):
+    if snapshot.is_file():
+        return snapshot
+
+    is_restored = Path(path).is_file() and store_database(Path(path))[0] == digest
+    if not is_restored:
         raise MissingTool(f"the database {path} is missing on this machine, or has changed since its tasks were read")
     return snapshot
 
@@ -250,5 +255,6 @@ def _call(function: str, argument: bytes, failure: str) -> bytes:
         outcome = box.call(function, argument)
     if not outcome.ok:
         last_line = outcome.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise BadInput(f"{failure}: {(outcome.ended_by or '').replace('_', ' ') or last_line[:200]}")
+        reason = outcome.ended_by.replace("_", " ") if outcome.ended_by else last_line[:200]
+        raise BadInput(f"{failure}: {reason}")
     return outcome.stdout

@@ -42,5 +42,9 @@ def refuse_other_engine(content: str, name: str) -> None:
 
 def _find_engine(text: str) -> str:
     """Return the engine whose sign comes first in the text, or ""."""
-    positions = {name: sign.start() for name, signs in _SIGNS.items() if (sign := re.search(signs, text, re.I | re.S))}
+    positions = {}
+    for name, signs in _SIGNS.items():
+        sign = re.search(signs, text, re.I | re.S)
+        if sign:
+            positions[name] = sign.start()
     return min(positions, key=positions.__getitem__, default="")

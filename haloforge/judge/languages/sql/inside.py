@@ -57,7 +57,12 @@ def run_queries(argument: bytes) -> None:
         result = _run_query(connection, query, None if count is None else 2 * count + 100, request["duplicates"])
         connection.close()
         print(_ENCODER.encode(result), flush=True)
-        if count is not None and ("rows" not in result or (number == 0 and count and not result["rows"])):
+
+        if count is None:
+            continue
+        has_failed = "rows" not in result
+        must_have_rows = number == 0 and count
+        if has_failed or (must_have_rows and not result["rows"]):
             break
     os._exit(0)  # Python's own clean-up costs more than the queries
 
@@ -180,11 +185,8 @@ def list_objects(connection: sqlite3.Connection, *kinds: str) -> list[tuple[str,
     virtual = [name for _, name, sql in objects if sql.upper().startswith("CREATE VIRTUAL")]
     shadows = ("data", "idx", "content", "docsize", "config", "segments", "segdir", "stat", "node", "rowid", "parent")
     hidden = {f"{name}_{shadow}" for name in virtual for shadow in shadows}
-    return [
-        (name, sql)
-        for kind, name, sql in objects
-        if kind in kinds and not (name in hidden or name.startswith("sqlite_"))
-    ]
+    hidden |= {name for _, name, _ in objects if name.startswith("sqlite_")}
+    return [(name, sql) for kind, name, sql in objects if kind in kinds and name not in hidden]
 
 
 # A warm-up query: SQLite's first-use set-up is then done once, and not in every sandbox.

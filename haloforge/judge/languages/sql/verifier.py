@@ -317,7 +317,8 @@ class SqlVerifier(Verifier):
         expected = {}
         backwards = {path: result.rows for path, result in zip(copies, reverse_scans, strict=True)}
         for number, (path, result_rows) in enumerate(rows.items()):
-            pair = [result.rows for result in tie_results[2 * number : 2 * number + 2] if not result.status]
+            both_ways = tie_results[2 * number : 2 * number + 2]
+            pair = [result.rows for result in both_ways if not result.status]
             ties = pair if len(pair) == 2 else ()
             expected[path] = Expected(
                 result_rows, rule, ties, backwards=backwards.get(path, result_rows), is_secret=results[0].reads_a_secret

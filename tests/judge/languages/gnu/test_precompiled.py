@@ -333,7 +333,7 @@ def test_one_damaged_after_it_was_checked_changes_no_verdict(gcc, monkeypatch, d
     code = HEAD + ERRORS[kind]
     wanted = gcc.verify(code, CPP, as_it_stands=True)
     damage(entries(gcc)[0])
-    monkeypatch.setattr(PrecompiledHeaders, "_there", lambda self, known: True)
+    monkeypatch.setattr(PrecompiledHeaders, "_is_cached", lambda self, known: True)
     result = gcc.verify(code, CPP, as_it_stands=True)
     assert (result.status, result.error) == (wanted.status, wanted.error)
 
@@ -344,7 +344,7 @@ def test_one_that_the_compiler_does_not_take_is_not_offered_again(gcc, monkeypat
     gcc.verify(code, CPP, as_it_stands=True)
     damage_garbage(entries(gcc)[0])
     (entries(gcc)[0] / "preamble.h").write_text("#error not this one\n")
-    monkeypatch.setattr(PrecompiledHeaders, "_there", lambda self, known: True)
+    monkeypatch.setattr(PrecompiledHeaders, "_is_cached", lambda self, known: True)
     assert [gcc.verify(code, CPP, as_it_stands=True).status for _ in range(2)] == ["compiled", "compiled"]
     seen, _ = compiles(gcc, code)
     assert len(seen) == 1
@@ -458,7 +458,7 @@ def test_where_the_disk_is_full_samples_are_compiled_plainly(tmp_path, monkeypat
 def test_many_at_once_build_it_once(home):
     """Eight verifiers share the folder as processes do: each has its own file descriptors for the lock."""
     built = []
-    run = PrecompiledHeaders._made
+    run = PrecompiledHeaders._compile
     verifiers = [GCCVerifier(max_workers=1) for _ in range(8)]
     barrier = threading.Barrier(8)
 
@@ -471,7 +471,7 @@ def test_many_at_once_build_it_once(home):
         built.append(1)
         return run(self, *arguments)
 
-    with mock.patch.object(PrecompiledHeaders, "_made", counted), ThreadPoolExecutor(8) as pool:
+    with mock.patch.object(PrecompiledHeaders, "_compile", counted), ThreadPoolExecutor(8) as pool:
         assert list(pool.map(judge, verifiers)) == ["compiled"] * 8
     assert len(built) == 1
     assert len(entries(verifiers[0])) == 1

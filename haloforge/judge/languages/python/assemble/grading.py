@@ -57,7 +57,8 @@ def set_up_answer(code: str, task: Task) -> str:
         statements.append(f"__import__('sys').setrecursionlimit({setup.recursion_limit})")
     if asks_for_stack:
         statements.append(_IGNORE_STACK_LIMIT)
-    if task.cases and setup.files and all(name in code for name in setup.files):
+    uses_io_files = setup.files and all(name in code for name in setup.files)
+    if task.cases and uses_io_files:
         statements.append(_REDIRECT_OPEN.format({name: _DESCRIPTORS[name] for name in setup.files}))
 
     if statements:
@@ -138,7 +139,9 @@ def find_used_globals(scope: symtable.SymbolTable) -> set[str]:
     scopes = [scope]
     for inner in scopes:  # the list grows during the loop
         scopes += inner.get_children()
-        used |= {symbol.get_name() for symbol in inner.get_symbols() if symbol.is_referenced() and symbol.is_global()}
+        for symbol in inner.get_symbols():
+            if symbol.is_referenced() and symbol.is_global():
+                used.add(symbol.get_name())
     return used
 
 

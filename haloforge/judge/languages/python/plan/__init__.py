@@ -211,10 +211,9 @@ def _has_top_level_checks(tests: str) -> bool:
 def _explain_no_checks(tree: ast.Module, kind: str) -> str:
     """Return why a runner of this kind would execute no check, or "" if it would execute one."""
     if kind == ASSERTS:
-        runs = any(
-            not isinstance(node, DEFINITION_NODES) and not assembling.is_docstring_or_import(node) for node in tree.body
-        )
-        return "" if runs else "no statement calls the functions that they define"
+        statements = [node for node in tree.body if not isinstance(node, DEFINITION_NODES)]
+        runs_nothing = all(map(assembling.is_docstring_or_import, statements))
+        return "no statement calls the functions that they define" if runs_nothing else ""
 
     if any(isinstance(node, ast.ClassDef) for node in tree.body):
         return ""
@@ -258,9 +257,8 @@ def _calls_main(node: ast.stmt) -> bool:
 
 def _call_async_tests(tree: ast.Module) -> None:
     """Append a call of each async `test…` function that the tests never call."""
-    async_tests = [
-        node for node in tree.body if isinstance(node, ast.AsyncFunctionDef) and node.name.startswith("test")
-    ]
+    coroutines = [node for node in tree.body if isinstance(node, ast.AsyncFunctionDef)]
+    async_tests = [node for node in coroutines if node.name.startswith("test")]
     called = assembling.list_callees(tree) if async_tests else []
     for node in async_tests:
         if node.name not in called:

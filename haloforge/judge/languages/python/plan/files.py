@@ -65,8 +65,14 @@ def plan_project(task: Task, packages: frozenset[str]) -> Suite:
         return replace(suite, targets=tuple(arguments or ["."]))
     if arguments[:1] == ["discover"] or not arguments:
         return replace(suite, discover=arguments[1] if len(arguments) > 1 else ".")
-    targets = [word.removesuffix(".py").replace("/", ".") if word.endswith(".py") else word for word in arguments]
-    return replace(suite, targets=tuple(targets))
+    return replace(suite, targets=tuple(map(_to_dotted_name, arguments)))
+
+
+def _to_dotted_name(target: str) -> str:
+    """Turn a file on unittest's command line into its module's name."""
+    if not target.endswith(".py"):
+        return target
+    return target.removesuffix(".py").replace("/", ".")
 
 
 def _has_checks(text: str) -> bool:
@@ -109,7 +115,9 @@ def _list_module_names(path: str) -> tuple[str, ...]:
 def _is_package(name: str, path: str, files: Mapping[str, str]) -> bool:
     """Whether `name` is a package, and so not the module at `path`: `slugify/slugify.py` is not `slugify`."""
     init_file = f"/{name.replace('.', '/')}/__init__.py"
-    return f"/{path}" != init_file and any(f"/{file}".endswith(init_file) for file in files if file != path)
+    if f"/{path}" == init_file:
+        return False
+    return any(f"/{file}".endswith(init_file) for file in files if file != path)
 
 
 def _is_test(name: str, text: str) -> bool:

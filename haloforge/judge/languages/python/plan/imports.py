@@ -18,7 +18,9 @@ def list_answer_modules(nodes: Iterable[ast.AST], packages: frozenset[str]) -> t
         is_relative = isinstance(node, ast.ImportFrom) and node.level
         if not is_relative:
             imported += _list_imported(node)
-    return tuple(name for name in dict.fromkeys(imported) if name.partition(".")[0] not in LIBRARY_MODULES | packages)
+
+    libraries = LIBRARY_MODULES | packages
+    return tuple(name for name in dict.fromkeys(imported) if name.partition(".")[0] not in libraries)
 
 
 def _list_outside_try(nodes: Sequence[ast.AST]) -> list[ast.AST]:

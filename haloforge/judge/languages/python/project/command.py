@@ -54,8 +54,10 @@ def choose_command(request: Request, folder: str, interpreter: Interpreter) -> t
     only = relpath(request.only, folder)
     if not tests and "python_files" not in files.read(*_PYTEST_CONFIGS):
         chosen = _list_test_case_files(files)
+    elif only == ".":
+        chosen = []
     else:
-        chosen = [name for name in tests if only != "." and layout.is_inside(name, only)]
+        chosen = [name for name in tests if layout.is_inside(name, only)]
 
     if interpreter.has("pytest"):
         paths = [only] if chosen and tests else chosen

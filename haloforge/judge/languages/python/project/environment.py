@@ -190,7 +190,8 @@ def _list_import_roots(request: Request, folder: str, editable: list[Path]) -> l
 def _list_modules(names: list[str] | set[str], root: str) -> Iterator[tuple[str, str]]:
     """Yield the outermost packages and modules in `root`, each as its path from `root` and its path in the project."""
     start = 0 if root == "." else len(root) + 1
-    relative_names = {name[start:] for name in names if name.endswith(".py") and layout.is_inside(name, root)}
+    python_files = (name for name in names if name.endswith(".py"))
+    relative_names = {name[start:] for name in python_files if layout.is_inside(name, root)}
     for name in sorted(relative_names):
         if re.fullmatch(r"(?:\w+/){0,3}\w+\.py", name) and layout.is_source(name, "python"):
             parts = name.split("/")

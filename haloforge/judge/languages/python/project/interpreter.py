@@ -117,7 +117,11 @@ def _list_environments(folder: Path, root: Path) -> Iterator[Path]:
 
 
 def list_sites(prefixes: list[Path]) -> list[Path]:
-    return [site for prefix in prefixes for pattern in _SITES for site in sorted(prefix.glob(pattern))]
+    sites = []
+    for prefix in prefixes:
+        for pattern in _SITES:
+            sites += sorted(prefix.glob(pattern))
+    return sites
 
 
 def list_managed_environments(folder: Path) -> Iterator[Path]:

@@ -140,7 +140,13 @@ class PythonSuite(Suite):
 
         reaches = frozenset(str(event["reach"]) for event in events if "reach" in event)
         return SuiteRun(
-            status, len(known_tests) - len(not_passed), culprit, message, reply["cpu_s"], reaches, errors=errors
+            status,
+            passed=len(known_tests) - len(not_passed),
+            failed=culprit,
+            message=message,
+            cpu_s=reply["cpu_s"],
+            reaches=reaches,
+            errors=errors,
         )
 
     def list_lost(self, tests: Sequence[str]) -> list[str]:

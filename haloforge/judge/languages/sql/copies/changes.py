@@ -82,7 +82,10 @@ def _find_code_columns(table: Table) -> Iterator[int]:
     categories = [column for column, values in enumerate(distinct) if 1 < len(values) <= max_codes]
     for code, label in permutations(categories, 2):
         codes = distinct[code]
-        if len(codes) != len(distinct[label]) or any(len(str(value or "")) > 3 for value in codes):
+        if len(codes) != len(distinct[label]):
+            continue
+        are_short = all(len(str(value or "")) <= 3 for value in codes)
+        if not are_short:
             continue
         pairs = {(row[code], row[label]) for row in table.rows}
         if len(pairs) == len(codes):

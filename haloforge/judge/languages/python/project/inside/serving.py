@@ -123,8 +123,13 @@ def describe_error(error: BaseException, frames: TracebackType | None) -> str:
     """Return the failing line of the test and the error, without paths and addresses that vary between runs."""
     message = "".join(traceback.format_exception_only(type(error), error)).strip()
     message = re.sub(r"\b0x[0-9a-f]{6,}\b", "0x...", message.replace(f"{HOME}/{SETTINGS['project']}/", ""))
-    places = ((frame.f_code.co_filename, number or 0) for frame, number in traceback.walk_tb(frames))
-    line = next((linecache.getline(file, number).strip() for file, number in places if TRACER.locate(file)), "")
+
+    line = ""
+    for frame, number in traceback.walk_tb(frames):
+        file = frame.f_code.co_filename
+        if TRACER.locate(file):  # the outermost frame in the project is the test's
+            line = linecache.getline(file, number or 0).strip()
+            break
     return f"{line}\n{message}"[:MAX_MESSAGE_CHARACTERS].strip()
 
 
@@ -250,9 +255,8 @@ def _do_job(runners: Sequence[Runner], functions: Functions) -> None:
         job.watch.check_libraries()
         job.watch.check_equality()
     if request["records"]:
-        imported = [
-            name for name, module in list(sys.modules.items()) if name not in modules_before and _find_file(module)
-        ]
+        new_modules = {name: module for name, module in list(sys.modules.items()) if name not in modules_before}
+        imported = [name for name, module in new_modules.items() if _find_file(module)]
         emit(imported=imported, modules=list_project_modules())
     emit(nonce=request["nonce"])
     if job.finish:

@@ -107,8 +107,10 @@ class _SuperWithArguments(ast.NodeTransformer):
 
     def visit_Name(self, node: ast.Name) -> Any:
         # Any use of the name `super` makes the compiler require the `__class__` cell.
-        others = {"super": "__import__('builtins').super", "__class__": self._owner}
-        return _parse_expression(others[node.id]) if node.id in others and isinstance(node.ctx, ast.Load) else node
+        replacements = {"super": "__import__('builtins').super", "__class__": self._owner}
+        if node.id in replacements and isinstance(node.ctx, ast.Load):
+            return _parse_expression(replacements[node.id])
+        return node
 
 
 def _parse_expression(text: str) -> Any:

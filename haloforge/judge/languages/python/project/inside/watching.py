@@ -177,7 +177,9 @@ class Watch:
     def check_libraries(self) -> None:
         """Report a library function that was replaced with the answer's code, since the tests may compare with it."""
         for now, before in list(self._namespaces.values()):
-            for new in [now[name] for name, old in before.items() if now.get(name, old) is not old and callable(old)]:
+            changed = [name for name, old in before.items() if now.get(name, old) is not old]
+            replacements = [now[name] for name in changed if callable(before[name])]
+            for new in replacements:
                 new = getattr(new, "__func__", new)
                 if type(new) is FunctionType and new.__code__ in self._codes:
                     self._report_once(PATCH)
@@ -350,7 +352,9 @@ class _Instrumenter(ast.NodeTransformer):
     def visit_ImportFrom(self, node: ast.ImportFrom) -> Any:
         module = ast.Constant("." * node.level + (node.module or ""))
         names = [ast.Name(alias.asname or alias.name, ast.Load()) for alias in node.names if alias.name != "*"]
-        return [node, ast.Expr(_call_watch("see_import", node, module)), *map(ast.Expr, map(self._watch, names))]
+        report_import = ast.Expr(_call_watch("see_import", node, module))
+        watch_names = [ast.Expr(self._watch(name)) for name in names]
+        return [node, report_import, *watch_names]
 
     def visit_FunctionDef(self, node: Any) -> Any:
         returns = node.returns

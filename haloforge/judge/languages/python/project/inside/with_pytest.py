@@ -66,9 +66,8 @@ def pytest_collectreport(report: Any) -> None:
         # Keep the text from the last "SomeError: ..." on, or else the last line.
         text = re.sub(r"(?m)^E +", "", str(report.longrepr).strip())
         error_starts = [match.start() for match in re.finditer(r"(?m)^[\w.]+(?:Error|Exception): ", text)]
-        _errors[report.nodeid] = text[error_starts[-1] if error_starts else text.rfind("\n") + 1 :][
-            : serving.MAX_MESSAGE_CHARACTERS
-        ]
+        start = error_starts[-1] if error_starts else text.rfind("\n") + 1
+        _errors[report.nodeid] = text[start : start + serving.MAX_MESSAGE_CHARACTERS]
 
 
 class _Listener:
@@ -126,6 +125,12 @@ def _run_items(listener: _Listener, tests: dict[str, Any], job: Job) -> None:
         job.finish = lambda: _finish_session(items[-1].session)
 
 
+def _is_project_hook(hook: Any) -> bool:
+    module = sys.modules.get(hook.function.__module__)
+    file = getattr(module, "__file__", "")
+    return bool(file and serving.TRACER.locate(file))
+
+
 def _finish_session(session: Any) -> None:
     """Run the project's own final hooks. Those of installed plugins are skipped: they report on the whole suite."""
     manager = session.config.pluginmanager
@@ -133,10 +138,9 @@ def _finish_session(session: Any) -> None:
     arguments = {"session": session, "exitstatus": 0, "config": session.config}
     for name in ("pytest_sessionfinish", "pytest_unconfigure"):
         hooks = getattr(manager.hook, name).get_hookimpls()
-        files = [getattr(sys.modules.get(hook.function.__module__), "__file__", "") for hook in hooks]
-        others = [hook.plugin for hook, file in zip(hooks, files) if not (file and serving.TRACER.locate(file))]
+        skipped_plugins = [hook.plugin for hook in hooks if not _is_project_hook(hook)]
         try:
-            manager.subset_hook_caller(name, others)(**arguments)
+            manager.subset_hook_caller(name, skipped_plugins)(**arguments)
         except BaseException as e:
             serving.emit(error=name, message=serving.describe_error(e, e.__traceback__))
         if session.exitstatus:

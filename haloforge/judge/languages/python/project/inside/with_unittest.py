@@ -149,8 +149,8 @@ def collect_doctests(known: Container[str]) -> Runner:
     for name in serving.SETTINGS["doctests"]:
         with contextlib.suppress(BaseException), limiting_import():  # the owner's own suite does not need them
             cases += doctest.DocTestSuite(importlib.import_module(name), optionflags=flags)
-    tests = serving.number_repeats([(f"doctest {case.id()}", case) for case in cases if case.id() not in known])
-    return Runner(tests, _run_cases)
+    new_cases = [(f"doctest {case.id()}", case) for case in cases if case.id() not in known]
+    return Runner(serving.number_repeats(new_cases), _run_cases)
 
 
 def serve_suite(suite: Any, errors: dict[str, str] | None = None) -> NoReturn:

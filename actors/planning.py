@@ -23,11 +23,11 @@ from haloforge.hardware.devices import Gpu, read_memory_bytes
 from haloforge.hardware.formats import Device, apply_device_formats
 from haloforge.hardware.needs import UNKNOWN_PROMPTS, PromptSizes
 from haloforge.hardware.sizing import Sizing, apply_gpu_plan, compute_sequence_limit
-from haloforge.hardware.spreading import MachineRoom, place_engines
+from haloforge.hardware.spreading import FreeResources, place_engines
 from haloforge.judge.verdicts import Fingerprints
 from haloforge.judge.verifiers import languages_of
 from haloforge.model.shape import UnknownModelSize, read_model_shape
-from haloforge.model.vision import count_most_images
+from haloforge.model.vision import count_max_images
 from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.targets import resolve_targets
 
@@ -180,7 +180,7 @@ async def plan_cluster(
         cpus=cpus,
         gpus=gpus,
         max_model_len=compute_sequence_limit(config, model_dir, prompt_tokens),
-        images=count_most_images(prompts),
+        images=count_max_images(prompts),
         nodes=_describe_nodes(surveyed),
         verifier_fingerprints={survey.node.ip: survey.fingerprint for survey in surveyed if survey.node in verifiers},
         extra_engines=extra_engines,
@@ -241,25 +241,25 @@ def _is_narrow(model_dir: str) -> bool:
         return False
 
 
-def _measure_room(cluster: Cluster, surveyed: SurveyedNode, first_device: Device) -> MachineRoom:
+def _measure_room(cluster: Cluster, surveyed: SurveyedNode, first_device: Device) -> FreeResources:
     """Return the node's resources for extra engines, or none if it cannot compute like the first engine's device."""
     node = surveyed.node
     description = surveyed.description
     if not description or description["absent"]:
-        return MachineRoom()
+        return FreeResources()
 
     has_gpu_build = description["builds"]["vllm"] == "gpu"
     if has_gpu_build != first_device.gpu or (first_device.gpu and not node.gpus):
-        return MachineRoom()
+        return FreeResources()
     if first_device.bf16 and not detect_node_device(cluster, node, first_device.gpu).bf16:
         log.info("no engine on %s: it does not compute in bfloat16", node)
-        return MachineRoom()
+        return FreeResources()
 
     try:
-        return MachineRoom(get_node_gpus(node) if first_device.gpu else (), node.free_cpus, description["ram"])
+        return FreeResources(get_node_gpus(node) if first_device.gpu else (), node.free_cpus, description["ram"])
     except BadInput as e:
         log.warning("no engine on %s: %s", node, e)
-        return MachineRoom()
+        return FreeResources()
 
 
 def _usable_gpus(mode: str, node: Node, builds: Mapping[str, str]) -> tuple[Gpu, ...]:

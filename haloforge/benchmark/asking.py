@@ -21,7 +21,7 @@ from haloforge.judge.tasks.messages import format_messages
 from haloforge.model.infill_cutting import cut_middle
 from haloforge.model.rendering import PLAIN_STOP, build_conversation, format_plain_prompt
 from haloforge.model.server.client import Client
-from haloforge.model.server.quirks import FEWEST_TOKENS
+from haloforge.model.server.quirks import MIN_TOKEN_LIMIT
 from haloforge.model.server.replies import CUT_OFF, EMPTY, TOO_LONG, Reply
 
 CHAT_TOKENS = 16_384
@@ -65,10 +65,10 @@ class Asker:
         reply = await self.client.chat(messages, max_tokens=limit, **sampling)
 
         # A truncated reply may be untagged reasoning, whose code drafts must not count as the answer.
-        if reply.lacks == CUT_OFF and self.uses_chat_limit:
+        if reply.error == CUT_OFF and self.uses_chat_limit:
             reply = replace(reply, text="", thought=reply.thought + reply.text)
-        if reply.lacks is None and not remove_thoughts(reply.text).strip():
-            return replace(reply, lacks=EMPTY)
+        if reply.error is None and not remove_thoughts(reply.text).strip():
+            return replace(reply, error=EMPTY)
         return _blame_early_end(reply, limit)
 
     async def _complete(self, request: SampleRequest) -> Reply:
@@ -83,15 +83,15 @@ class Asker:
 
         sampling = self._describe_sampling(request, stops)
         reply = await self.client.complete(text + form.prefill, max_tokens=request.max_new_tokens, **sampling)
-        if reply.lacks not in (None, EMPTY, CUT_OFF):
+        if reply.error not in (None, EMPTY, CUT_OFF):
             return reply
 
         stop_index = min((reply.text.index(stop) for stop in stops if stop in reply.text), default=None)
         visible = reply.text[:stop_index]
-        is_complete = stop_index is not None or reply.lacks != CUT_OFF
+        is_complete = stop_index is not None or reply.error != CUT_OFF
         if form.keeps_stop and is_complete:  # servers strip the stop string, but here it closes the function
             visible += form.stop[0]
-        reply = replace(reply, text=form.prefill + visible, lacks=None if is_complete else CUT_OFF)
+        reply = replace(reply, text=form.prefill + visible, error=None if is_complete else CUT_OFF)
         return _blame_early_end(reply, request.max_new_tokens)
 
     async def _fill(self, request: SampleRequest, route: str, gap: Gap) -> Reply:
@@ -99,12 +99,12 @@ class Asker:
         limit = form.limit_tokens(request.max_new_tokens)
         sampling = self._describe_sampling(request, form.stop)
         reply = await self.client.fill(route, gap.before, gap.after, max_tokens=limit, **sampling)
-        if reply.lacks not in (None, EMPTY, CUT_OFF):
+        if reply.error not in (None, EMPTY, CUT_OFF):
             return reply
 
         middle = cut_middle(reply.text, gap)
-        lacks = CUT_OFF if reply.lacks == CUT_OFF and not middle.is_whole else None
-        return _blame_early_end(replace(reply, text=middle.format_answer(gap), lacks=lacks), limit)
+        error = CUT_OFF if reply.error == CUT_OFF and not middle.is_whole else None
+        return _blame_early_end(replace(reply, text=middle.format_answer(gap), error=error), limit)
 
     def _describe_sampling(self, request: SampleRequest, stops: tuple[str, ...] = ()) -> dict[str, Any]:
         sampling: dict[str, Any] = {"temperature": request.temperature, "seed": request.seed % SEED_LIMIT}
@@ -132,6 +132,6 @@ def _encode_images(prompt: Task) -> list[dict[str, Any]]:
 
 def _blame_early_end(reply: Reply, limit: int) -> Reply:
     """Count a very early truncation as the server's fault: its context had almost no room left after the prompt."""
-    if reply.lacks == CUT_OFF and 0 < reply.tokens_out < min(FEWEST_TOKENS, limit // 2):
-        return replace(reply, lacks=TOO_LONG, details="it left no room for a reply")
+    if reply.error == CUT_OFF and 0 < reply.tokens_out < min(MIN_TOKEN_LIMIT, limit // 2):
+        return replace(reply, error=TOO_LONG, details="it left no room for a reply")
     return reply

@@ -128,7 +128,7 @@ class Collector:
         stage.tokens += reply.tokens_out
 
         id_ = prefix + request.id
-        is_answer = reply.lacks in (None, *MODELS_FAULTS)
+        is_answer = reply.error in (None, *MODELS_FAULTS)
         row = {"id": id_, **self._describe_reply(reply)}
         self.requests[id_] = row if is_answer else row | {"problem": reply.problem, "reply": reply.text}
         self._log.append(self.requests[id_])
@@ -146,7 +146,7 @@ class Collector:
             text=reply.text,
             prompt_token_ids=(),
             token_ids=(),
-            finish_reason="length" if reply.lacks == CUT_OFF else "stop",
+            finish_reason="length" if reply.error == CUT_OFF else "stop",
             seed=request.seed,
             temperature=request.temperature,
         )
@@ -161,14 +161,13 @@ class Collector:
         row |= {"at_once": self._at_once, "thinks": reply.has_thought, "model": Path(reply.model).name}
         row["not_taken"] = sorted(quirks.dropped - {"system"})
 
-        if quirks.most_tokens:
-            row["most_tokens"] = quirks.most_tokens
-        if reply.lacks == CUT_OFF and reply.has_thought and not remove_thoughts(reply.text).strip():
+        if quirks.max_tokens:
+            row["most_tokens"] = quirks.max_tokens
+        if reply.error == CUT_OFF and reply.has_thought and not remove_thoughts(reply.text).strip():
             row["cut_off_thinking"] = True
-        for name in ("thought", "lacks", "details"):
-            if value := getattr(reply, name):
-                row[name] = value
-        return row
+
+        optional = {"thought": reply.thought, "lacks": reply.error, "details": reply.details}
+        return row | {key: value for key, value in optional.items() if value}
 
 
 def summarise_requests(

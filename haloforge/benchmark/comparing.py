@@ -143,7 +143,7 @@ def _rate_of_finished(problems: Mapping[str, Any], ids: Sequence[str]) -> float 
     return sum(problems[id_]["passed"] for id_ in ids) / finished if finished else None
 
 
-def list_unlike_settings(first: Result, second: Result) -> list[str]:
+def list_differing_settings(first: Result, second: Result) -> list[str]:
     """Return the settings that differ between two results, and so could explain a difference in their metrics."""
     old = dict(first.get("settings") or {})
     new = dict(second.get("settings") or {})
@@ -182,9 +182,9 @@ def format_difference(first: Result, second: Result, names: tuple[str, str]) -> 
         return [f"{first_name} and {second_name} have no task in common, so only their sums can be compared"]
 
     lines = [f"{first_name} → {second_name}, {change.tasks} common tasks"]
-    if unlike := list_unlike_settings(first, second):
-        lines.append(f"  not measured alike: {', '.join(unlike)} differ")
-        if "form" in unlike:
+    if differing := list_differing_settings(first, second):
+        lines.append(f"  not measured alike: {', '.join(differing)} differ")
+        if "form" in differing:
             lines.append(f"    asked by {describe_form(first)} → {describe_form(second)}")
 
     verdict = "significant" if change.p_value < CHANCE_LEVEL else "not significant"

@@ -74,7 +74,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
 
     with folder.hold(fresh):
         benchmark = _record_identity(benchmark, start, folder, ends_on_token)
-        attempt = partial(_drive, benchmark, start, questions, first_prompt, folder, quiet)
+        attempt = partial(_sample_and_verify, benchmark, start, questions, first_prompt, folder, quiet)
         verified, blank, timing, dtype = run_with_restarts(attempt, folder.path)
 
     reported: dict[str, Any] = {
@@ -139,7 +139,7 @@ def _record_identity(
     return benchmark
 
 
-async def _drive(
+async def _sample_and_verify(
     benchmark: Benchmark,
     start: StartPoint,
     questions: dict[str, Question],

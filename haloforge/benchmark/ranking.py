@@ -163,7 +163,7 @@ def _list_warnings(results: Results, files: Mapping[str, Path]) -> list[str]:
     """Return a warning for each way in which the results' evaluation settings differ."""
     differing_keys: list[str] = []
     for first, second in product(results.values(), repeat=2):
-        differing_keys += [key for key in comparing.list_unlike_settings(first, second) if key not in differing_keys]
+        differing_keys += [key for key in comparing.list_differing_settings(first, second) if key not in differing_keys]
     served = {name: result for name, result in results.items() if "url" in (result.get("settings") or {})}
 
     warnings = []

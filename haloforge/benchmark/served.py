@@ -28,7 +28,7 @@ from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import read_json_object
 from haloforge.model.server.address import find_key, parse_address
-from haloforge.model.server.client import NAMED_MODELS, Client, explain_stop
+from haloforge.model.server.client import MAX_LISTED_MODELS, Client, explain_stop
 from haloforge.model.server.quirks import LIMIT_NAMES
 from haloforge.progress.listeners import ProgressFile, closing_progress, make_terminal_listeners, ticking
 from haloforge.progress.stages import ListenerGroup
@@ -203,7 +203,7 @@ async def _identify_model(client: Client) -> tuple[dict[str, Any], list[str]]:
         identity |= {"file": names[0], "bytes": (models[0].get("meta") or {}).get("size")}
 
     is_listed = any(is_same_model(client.model, name) for name in names)
-    listed_models = [] if is_listed else names[:NAMED_MODELS]
+    listed_models = [] if is_listed else names[:MAX_LISTED_MODELS]
     if listed_models:
         log.warning(
             "this server does not list %s; %s may answer in its place", client.model, " or ".join(listed_models)

@@ -246,9 +246,9 @@ def validate(
         show(*describe_findings(findings), *bad_rows.summarise(), f"all findings: {paths.format_path(report)}")
 
         # If some mined tasks have tests that are too weak or wrong, write a copy of the task file without them.
-        drop_reasons = Counter(finding.not_held.partition(":")[0] for finding in findings if finding.not_held)
+        drop_reasons = Counter(finding.drop_reason.partition(":")[0] for finding in findings if finding.drop_reason)
         if drop_reasons:
-            kept_tasks = [task for task, finding in zip(prompts, findings, strict=True) if not finding.not_held]
+            kept_tasks = [task for task, finding in zip(prompts, findings, strict=True) if not finding.drop_reason]
             write_prompts(kept_tasks_file, kept_tasks)
             show(*format_reasons("left out", drop_reasons), f"the other tasks: {paths.format_path(kept_tasks_file)}")
 
@@ -348,7 +348,7 @@ def answer(
     A failed answer gets one more try. The same command resumes an incomplete file.
     """
     from haloforge.config.deadline import parse_deadline
-    from haloforge.data.generating.backends import Spent, parse_price
+    from haloforge.data.generating.backends import TokenBudget, parse_price
     from haloforge.data.generating.teacher import Teacher, choose_tasks, find_teacher
     from haloforge.judge.judge import Judge
     from haloforge.judge.tasks.bad_rows import BadRows
@@ -375,12 +375,12 @@ def answer(
             raise BadInput(f"a teacher can be asked about no task of {file}: {'; '.join(left_out)}")
 
         deadline = parse_deadline(None, hours)
-        spent = Spent(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens, deadline=deadline)
+        budget = TokenBudget(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens, deadline=deadline)
         service = find_teacher(backend, model, url)
         answers_file = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.answers.jsonl")
-        teacher = Teacher(service, judge, answers_file, spent)
+        teacher = Teacher(service, judge, answers_file, budget)
         asyncio.run(teacher.answer(tasks, at_once or service.at_once, quiet))
-        show(f"{teacher.kept} new rows for sft train: {paths.format_path(answers_file)}", f"used: {spent}")
+        show(f"{teacher.kept} new rows for sft train: {paths.format_path(answers_file)}", f"used: {budget}")
         show(
             *format_reasons("not asked", left_out), *format_reasons("not solved", teacher.failed), *bad_rows.summarise()
         )

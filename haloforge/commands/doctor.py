@@ -41,7 +41,7 @@ def doctor(
     if not level:
         for line in isolation.list_missing_for_landlock():
             print(f"missing   {line}")
-    for line in isolation.NOT_HELD.get(level, ()):
+    for line in isolation.LIMITATIONS.get(level, ()):
         print(f"not held  {line}")
 
     checks = list(run_other_checks(hub))

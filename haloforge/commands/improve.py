@@ -109,7 +109,7 @@ def _check_teacher(
     max_tokens: int | None,
 ) -> list[str]:
     """Validate the teacher's flags now rather than hours later, and return them as options for `data answer`."""
-    from haloforge.data.generating.backends import Spent, parse_price
+    from haloforge.data.generating.backends import TokenBudget, parse_price
     from haloforge.data.generating.teacher import find_teacher
 
     flags = {"--backend": backend, "--url": url, "--price": price, "--max-cost": max_cost, "--max-tokens": max_tokens}
@@ -119,8 +119,8 @@ def _check_teacher(
             raise BadInput(f"{next(iter(options))} is for a teacher: name one with --teacher, or leave it out")
         return []
 
-    # `find_teacher` and `Spent` are called only because they raise BadInput for invalid values.
+    # `find_teacher` and `TokenBudget` are called only because they raise BadInput for invalid values.
     options = {"--model": model, "--backend": "openai" if url else "local", **options}
     find_teacher(options["--backend"], model, url)
-    Spent(price=parse_price(price), max_cost=max_cost)
+    TokenBudget(price=parse_price(price), max_cost=max_cost)
     return [word for pair in options.items() for word in pair]

@@ -51,7 +51,7 @@ def list_(
                 limits[name_architecture(model.config)] = limitations
 
             weights = f"{model.shape.weights / 1e9:.2f} B" if model.shape else ""
-            min_gpu = f"{model_fit.least_gpu / GIB:.0f} GiB" if model_fit and not unusable_reason else ""
+            min_gpu = f"{model_fit.min_gpu_bytes / GIB:.0f} GiB" if model_fit and not unusable_reason else ""
             documented = f"{model.documented_gb:g} GB" if model.documented_gb else ""
             licence = _describe_licence(model)
             here = unusable_reason or ", ".join(uses) or "too large"

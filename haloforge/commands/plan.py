@@ -22,7 +22,7 @@ from haloforge.hardware.budgets import WANTED_SAMPLES, GpuPlan, NotEnoughMemory
 from haloforge.hardware.devices import GIB, RESERVE_BYTES, Gpu
 from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES, MemoryNeeds, PromptSizes
 from haloforge.hardware.sizing import ASSUMED_PROMPT_TOKENS, Sizing, apply_gpu_plan, measure_hardware
-from haloforge.hardware.spreading import MachineRoom, place_engines
+from haloforge.hardware.spreading import FreeResources, place_engines
 from haloforge.jobs import raft
 from haloforge.progress.terminal import exit_on_error, show
 
@@ -140,14 +140,14 @@ def describe_plan(
     if small_batch_warning := sizing.explain_small_batch():
         warnings.append(small_batch_warning)
 
-    room = MachineRoom(gpus, cpus or count_cpus(), free_ram)
+    room = FreeResources(gpus, cpus or count_cpus(), free_ram)
     facts["machines"] = count_parts(sizing, gpu_plan, [room] * machines)
     facts["next_machine"] = count_parts(sizing, gpu_plan, [room] * (machines + 1))[-1]
     memory = list_memory_parts(sizing.need, cache_bytes, gpu_plan.mode != "cpu")
     return {"fits": True, "problem": None, "placement": gpu_plan.describe(), "memory": memory, **facts}
 
 
-def count_parts(sizing: Sizing, first: GpuPlan, rooms: Sequence[MachineRoom]) -> list[dict[str, int]]:
+def count_parts(sizing: Sizing, first: GpuPlan, rooms: Sequence[FreeResources]) -> list[dict[str, int]]:
     """Count the engines, trainer ranks and verifiers that a run would start on each machine.
 
     Raises BadInput if the config asks for more engines than fit.

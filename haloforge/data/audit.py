@@ -59,7 +59,7 @@ class AuditFinding:
     tried: int = 0
     """How many wrong answers were tried. Accepted mutants that no input tells from the reference are not counted."""
     weaknesses: tuple[Weakness, ...] = ()
-    not_held: str = ""
+    drop_reason: str = ""
     """Why a project's task should be left out, or ""."""
 
     @property
@@ -96,7 +96,7 @@ def audit(
         needs_gate = task.place and count
         if needs_gate and verdict and verdict.status not in UNDECIDED:
             fault = gate.find_fault(task) if verdict.success else REFUSES_REFERENCE
-            finding = replace(finding, not_held=fault)
+            finding = replace(finding, drop_reason=fault)
 
         if on_finding is not None:
             on_finding(finding)
@@ -156,7 +156,7 @@ def _audit_project_function(task: Task, judge: Judge, count: int) -> AuditFindin
         Weakness(mutant.description, None, mutant.solves_nothing) for mutant, accepted in verdicts if accepted
     )
     reason = "" if task.place else explain_weak_tests(verdicts)
-    return AuditFinding(task.id, reference_verdict, tried=len(verdicts), weaknesses=weaknesses, not_held=reason)
+    return AuditFinding(task.id, reference_verdict, tried=len(verdicts), weaknesses=weaknesses, drop_reason=reason)
 
 
 def is_project_function(task: Task) -> bool:
@@ -241,8 +241,8 @@ def make_finding_row(finding: AuditFinding) -> dict[str, Any]:
         "tried": finding.tried,
         "accepted": [{"change": weak.description, "differs_on": weak.input} for weak in finding.weaknesses],
     }
-    if finding.not_held:
-        row["not_held"] = finding.not_held
+    if finding.drop_reason:
+        row["not_held"] = finding.drop_reason
     return row
 
 

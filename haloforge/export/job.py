@@ -18,7 +18,7 @@ from haloforge.export import full_model, gguf, judging, onnx
 from haloforge.export.licences import copy_licences
 from haloforge.export.modelfile import build_modelfile
 from haloforge.export.source import ExportSource, choose_output_folder, find_source
-from haloforge.model.vision import count_most_images
+from haloforge.model.vision import count_max_images
 
 log = logging.getLogger("haloforge")
 
@@ -71,7 +71,7 @@ def export_model(
     if reference is not None:
         source = replace(source, greedy=reference)
     quantize = _resolve_quantisation(source, form, quantize)
-    if form != "merged" and count_most_images(source.tasks.values()):
+    if form != "merged" and count_max_images(source.tasks.values()):
         raise BadInput(
             f"--format {form} has only the language part of a model, so it cannot answer tasks with images: use "
             "--format merged, or --no-check"

@@ -29,7 +29,7 @@ from haloforge.model.rendering import (
     load_tokenizer,
     render_prompt,
 )
-from haloforge.model.vision import count_most_images
+from haloforge.model.vision import count_max_images
 from haloforge.run.rollout import metrics
 
 Answers = Mapping[str, str]
@@ -167,7 +167,7 @@ def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
         system_prompt=config.generation.system_prompt,
         stop=tuple(config.generation.stop),
         template=config.model.template,
-        images=count_most_images(source.tasks.values()),
+        images=count_max_images(source.tasks.values()),
         max_pixels=config.model.max_pixels,
     )
 

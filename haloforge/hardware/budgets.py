@@ -264,7 +264,7 @@ def _plan_one_gpu(
     else:
         full_engine = configured_engine or max(need.max_engine_bytes, without_cache + configured_cache)
         spare_bytes = max(0, usable_bytes - full_engine - need.trainer)
-        trainer_bytes = configured_trainer or need.trainer + min(need.welcome, spare_bytes)
+        trainer_bytes = configured_trainer or need.trainer + min(need.trainer_headroom, spare_bytes)
         held_by_trainer = trainer_bytes
 
     engine_room = usable_bytes - held_by_trainer

@@ -76,7 +76,7 @@ class MemoryNeeds:
     """The activations of one training step."""
     logits: int = 0
     """The logits of one training step, with their gradient."""
-    welcome: int = 0
+    trainer_headroom: int = 0
     """Extra memory that the trainer can use for whole passes without gradient checkpointing."""
     sample_bytes: int = 0
     """The KV cache of a prompt of mean length with a full-length answer. 0 means the same as `cache`."""
@@ -209,7 +209,7 @@ def estimate_memory_needs(
         adapter=24 * adapter_parameters,
         activations=activations,
         logits=max(loss_bytes, scoring_bytes),
-        welcome=max(0, full_pass_activations - activations),
+        trainer_headroom=max(0, full_pass_activations - activations),
         sample_bytes=block_bytes * blocks // cache_shards,
         longest_sample_bytes=block_bytes * longest_blocks // cache_shards,
         request_bytes=block_bytes * request_blocks // cache_shards,

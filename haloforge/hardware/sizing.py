@@ -261,7 +261,7 @@ class Sizing:
             advice = "It fits with " + " and ".join(_format_setting(key, value) for key, value in values.items())
         else:
             advice = (
-                f"No setting makes it fit: use a smaller model, or a GPU with {math.ceil(self.least_gpu / GIB)} GiB"
+                f"No setting makes it fit: use a smaller model, or a GPU with {math.ceil(self.min_gpu_bytes / GIB)} GiB"
             )
 
         sentences = [advice]
@@ -298,7 +298,7 @@ class Sizing:
                 return
 
     @property
-    def least_gpu(self) -> int:
+    def min_gpu_bytes(self) -> int:
         """The size in bytes of the smallest GPU on which the run fits, with engine and trainer taking turns."""
         need = self.need
         needed = max(need.engine + TRAINER_RUNTIME_BYTES, need.trainer) if self.trains else need.engine

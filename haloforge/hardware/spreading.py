@@ -14,7 +14,7 @@ from haloforge.hardware.needs import MemoryNeeds
 
 
 @dataclass(frozen=True)
-class MachineRoom:
+class FreeResources:
     """The resources that a machine has free for engines; empty if it cannot run this run's engine."""
 
     gpus: Sequence[Gpu] = ()
@@ -27,7 +27,12 @@ EnginePlace = tuple[int, GpuPlan]
 
 
 def place_engines(
-    config: RaftConfig, need: MemoryNeeds, first: GpuPlan, machines: Sequence[MachineRoom], generator: int, trainer: int
+    config: RaftConfig,
+    need: MemoryNeeds,
+    first: GpuPlan,
+    machines: Sequence[FreeResources],
+    generator: int,
+    trainer: int,
 ) -> list[EnginePlace]:
     """Place all engines, the first on machine `generator`. Raises BadInput if more are requested than fit."""
     requested = config.generation.engines
@@ -47,7 +52,7 @@ def place_engines(
 
 
 def _find_cpu_places(
-    config: RaftConfig, need: MemoryNeeds, machines: Sequence[MachineRoom], generator: int, trainer: int
+    config: RaftConfig, need: MemoryNeeds, machines: Sequence[FreeResources], generator: int, trainer: int
 ) -> list[EnginePlace]:
     """Return places for additional engines on CPUs.
 
@@ -69,7 +74,12 @@ def _find_cpu_places(
 
 
 def _find_gpu_places(
-    config: RaftConfig, need: MemoryNeeds, first: GpuPlan, machines: Sequence[MachineRoom], generator: int, trainer: int
+    config: RaftConfig,
+    need: MemoryNeeds,
+    first: GpuPlan,
+    machines: Sequence[FreeResources],
+    generator: int,
+    trainer: int,
 ) -> list[EnginePlace]:
     """Return places on spare GPUs. Ray chooses among a machine's GPUs, so an engine must fit the smallest."""
     workers = config.generation.tensor_parallel

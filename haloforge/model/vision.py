@@ -30,7 +30,7 @@ _IMAGE_TOKEN_KEYS = ("image_token_id", "image_token_index", "video_token_id", "v
 """Keys of config.json that name the placeholder tokens for images and videos."""
 
 
-def count_most_images(tasks: Iterable[Task]) -> int:
+def count_max_images(tasks: Iterable[Task]) -> int:
     return max((len(task.images) for task in tasks), default=0)
 
 

@@ -26,7 +26,7 @@ MODEL_USES = {"raft": "improve it with RAFT", "sft": "fine-tune it with LoRA", "
 
 @dataclass(frozen=True, slots=True)
 class ModelFit:
-    least_gpu: int
+    min_gpu_bytes: int
     """Bytes of the smallest GPU on which RAFT works."""
     uses: frozenset[str]
     """The MODEL_USES for which the machine has enough memory."""
@@ -41,7 +41,7 @@ def assess_model(model: KnownModel, machine: HardwareBudget) -> ModelFit | None:
     if not model.config:
         return None
     with model.folder() as folder:
-        least_gpu = _make_sizing(folder).least_gpu
+        min_gpu_bytes = _make_sizing(folder).min_gpu_bytes
         sizing = _make_sizing(folder, machine)
         if machine.gpus:
             engine_only = replace(sizing, trains=False)
@@ -58,7 +58,7 @@ def assess_model(model: KnownModel, machine: HardwareBudget) -> ModelFit | None:
             passable = quick = fits = {use: size <= machine.ram for use, size in needed_bytes.items()}
 
     return ModelFit(
-        least_gpu, uses=_select_uses(fits), quick_uses=_select_uses(quick), passable_uses=_select_uses(passable)
+        min_gpu_bytes, uses=_select_uses(fits), quick_uses=_select_uses(quick), passable_uses=_select_uses(passable)
     )
 
 
@@ -90,7 +90,7 @@ def estimate_gpu_by_method(model: KnownModel) -> dict[Method, int | None]:
             # Sparse training does not support mixtures of experts, and quantised models can only train adapters.
             is_supported = method != "sparse" or (model.shape is not None and model.shape.experts == 1)
             is_supported &= method in ADAPTER_METHODS or "quantization_config" not in model.config
-            bytes_by_method[method] = _make_sizing(folder, method=method).least_gpu if is_supported else None
+            bytes_by_method[method] = _make_sizing(folder, method=method).min_gpu_bytes if is_supported else None
     return bytes_by_method
 
 

@@ -16,7 +16,7 @@ _EVERYWHERE = (
     "kernel exploits: samples share the node's kernel; use virtual machines as nodes if samples may be malicious",
     "side channels between processes on the same cores",
 )
-NOT_HELD = {
+LIMITATIONS = {
     sandbox.NS: (
         *_EVERYWHERE,
         "CPU time of children that live for less than 20 ms and are not waited for; only the wall limit ends them",

@@ -78,7 +78,7 @@ def count_planned_bytes(sizing: Sizing) -> int:
     if plan.mode == "cpu":  # an idle trainer keeps its RAM
         return engine_bytes + need.trainer
 
-    trainer_bytes = min(filter(None, (plan.trainer_bytes, need.trainer + need.welcome)))
+    trainer_bytes = min(filter(None, (plan.trainer_bytes, need.trainer + need.trainer_headroom)))
     if plan.sleep_mode == "no":
         return engine_bytes + trainer_bytes
 

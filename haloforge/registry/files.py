@@ -80,8 +80,8 @@ def _require_usable(model: KnownModel, anyway: bool, machine: HardwareBudget | N
     if model_fit and not model_fit.uses and not anyway:
         raise BadInput(
             f"{model.name.strip()} does not fit this machine: RAFT on it needs a GPU with "
-            f"{model_fit.least_gpu / GIB:.0f} GiB. See `haloforge models recommend`, or use --anyway to fetch it for "
-            "another machine"
+            f"{model_fit.min_gpu_bytes / GIB:.0f} GiB. See `haloforge models recommend`, or use --anyway to fetch it "
+            "for another machine"
         )
 
 

@@ -207,9 +207,8 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
             return
 
     has_known_field = any(name in row for name in _CONTENT_FIELDS)
-    if not has_known_field and any(
-        key.lower() in QUESTION_FIELDS_BY_ANSWER for key in row
-    ):  # such as Question and Response
+    # The fields may be capitalised, such as Question and Response.
+    if not has_known_field and any(key.lower() in QUESTION_FIELDS_BY_ANSWER for key in row):
         row = {key.lower(): value for key, value in row.items()}
 
     if row.get("tests_kind") == "project" and row.get("reference"):

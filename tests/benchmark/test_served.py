@@ -292,7 +292,7 @@ def test_a_gap_goes_to_the_route_that_fills_in_the_middle_and_is_cut(service, se
             return await Asker(client, RaftConfig(), True, route).ask(SampleRequest("t/0", task, 0, 0, 0, 0.0, 64))
 
     reply = asyncio.run(ask())
-    assert (reply.text, reply.lacks) == ("```python\n    y = 1\n```" if route else "by chat", None)
+    assert (reply.text, reply.error) == ("```python\n    y = 1\n```" if route else "by chat", None)
     assert not route or {"def f():\n", "\n    return y\n"} <= {*map(str, asked[-1].values())}
 
 

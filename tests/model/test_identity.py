@@ -52,7 +52,7 @@ def test_a_benchmark_of_an_earlier_release_resumes_and_from_then_on_knows_its_we
     async def draw_nothing(*_):
         return [], [], {}, "float32"
 
-    monkeypatch.setattr(local, "_drive", draw_nothing)
+    monkeypatch.setattr(local, "_sample_and_verify", draw_nothing)
     tasks = {task.id: task for task in read_prompts("tasks.jsonl")}
     benchmark = Benchmark(RaftConfig(generation={"max_new_tokens": 8}), "tasks", tasks, model.parent / "result.json")
     local.measure_local_model(benchmark, "model", fresh=False, quiet=True)

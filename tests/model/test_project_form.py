@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from haloforge import config as schema
-from haloforge.benchmark.comparing import list_unlike_settings
+from haloforge.benchmark.comparing import list_differing_settings
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Place, Sample, Task, Turn
@@ -139,7 +139,7 @@ def test_a_folder_resumes_in_its_form_and_without_a_record_in_the_earlier_one(tm
 
 def test_results_differ_in_form_unless_both_have_the_same_or_the_earlier_one():
     def compare(*records):
-        return list_unlike_settings(*({"functions": 3, "settings": {"dtype": "float32", **one}} for one in records))
+        return list_differing_settings(*({"functions": 3, "settings": {"dtype": "float32", **one}} for one in records))
 
     assert compare({}, {"project_form": "infill"}) == ["form"]
     assert compare({}, {"project_form": "quoted"}) == []

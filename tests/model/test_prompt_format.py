@@ -73,13 +73,13 @@ def ask_in_benchmark(model, output, monkeypatch):
     """Run a benchmark up to the start of Ray, and return the prompt as its engine would render it."""
     asked = []
 
-    async def fake_drive(benchmark, start, *_):
+    async def fake_sampling(benchmark, start, *_):
         config = benchmark.config
         tokenizer = load_tokenizer(start.base_dir, template=config.model.template)
         asked.append(tokenizer.decode(render_prompt(tokenizer, QUESTION, config.generation.system_prompt)))
         return [], [], {}, "float32"
 
-    monkeypatch.setattr(local, "_drive", fake_drive)
+    monkeypatch.setattr(local, "_sample_and_verify", fake_sampling)
     benchmark = Benchmark(RaftConfig(), "tasks", read_tasks("tasks.jsonl"), output)
     local.measure_local_model(benchmark, str(model), fresh=False, quiet=True)
     return asked[0]

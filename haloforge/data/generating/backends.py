@@ -30,7 +30,7 @@ class Backend(Protocol):
     async def __aexit__(self, *_: object) -> None: ...
 
     async def ask(self, system: str, question: str) -> Reply:
-        """Return the reply, with `lacks` set if only this question failed. Raises RunStopped if all would fail."""
+        """Return the reply, with `error` set if only this question failed. Raises RunStopped if all would fail."""
         ...
 
 
@@ -107,7 +107,7 @@ class _ServedBackend(Client):
 
 
 @dataclass
-class Spent:
+class TokenBudget:
     """The tokens used so far, and their limits. Raises BadInput for a cost limit without a price."""
 
     tokens_in: int = 0

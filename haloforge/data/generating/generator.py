@@ -15,7 +15,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
 from haloforge.core.ownership import has_rows_with, require_own_file
 from haloforge.data.audit import audit
-from haloforge.data.generating.backends import Backend, Spent
+from haloforge.data.generating.backends import Backend, TokenBudget
 from haloforge.data.generating.topics import TopicSpec
 from haloforge.data.likeness import MIN_SIMILARITY, jaccard_similarity, list_ngrams
 from haloforge.judge.answers.extract import extract_code
@@ -52,7 +52,7 @@ class Generated:
     kept: int = 0
     refused: Counter[str] = field(default_factory=Counter)
     """The number of rejected tasks for each reason."""
-    spent: Spent = field(default_factory=Spent)
+    spent: TokenBudget = field(default_factory=TokenBudget)
 
 
 class TrainingDataGenerator:
@@ -86,7 +86,7 @@ class TrainingDataGenerator:
         self.at_once = at_once or backend.at_once
         self.limit = limit
         self.quiet = quiet
-        self._budget = Spent(price=price, max_cost=max_cost, max_tokens=max_tokens)
+        self._budget = TokenBudget(price=price, max_cost=max_cost, max_tokens=max_tokens)
         self.judge = Judge()
 
     def generate_all(self, path: str | Path) -> Generated:
@@ -129,8 +129,8 @@ class TrainingDataGenerator:
                 self.spec.system_prompt or default_system_prompt, self._write_question(request)
             )
             generated.spent.take(reply)
-            if reply.lacks:  # no usable reply; its row has no "wish", so the next command asks again
-                generated.refused[reply.lacks] += 1
+            if reply.error:  # no usable reply; its row has no "wish", so the next command asks again
+                generated.refused[reply.error] += 1
                 rejected_file.append({"asked": request.name, "reason": reply.problem, "reply": reply.text})
                 stage.done += 1
                 return

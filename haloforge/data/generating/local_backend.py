@@ -56,11 +56,11 @@ class LocalBackend:
         try:
             sample = await self._engine.sample(request)
         except BadInput:  # the question leaves no room for a reply
-            return Reply("", tokens_in=0, tokens_out=0, lacks=TOO_LONG)
+            return Reply("", tokens_in=0, tokens_out=0, error=TOO_LONG)
 
-        lacks = None
+        error = None
         if sample.finish_reason == "length":
-            lacks = CUT_OFF
+            error = CUT_OFF
         elif not sample.text.strip():
-            lacks = EMPTY
-        return Reply(sample.text, len(sample.prompt_token_ids), len(sample.token_ids), lacks)
+            error = EMPTY
+        return Reply(sample.text, len(sample.prompt_token_ids), len(sample.token_ids), error)

@@ -20,7 +20,7 @@ from haloforge.core.files import RowFile
 from haloforge.core.ownership import has_rows_with, require_own_file
 from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Task, Turn, VerifyResult
 from haloforge.data.generating import get_backend
-from haloforge.data.generating.backends import Backend, Spent
+from haloforge.data.generating.backends import Backend, TokenBudget
 from haloforge.data.generating.local_backend import LocalBackend
 from haloforge.data.overlap import find_leaks
 from haloforge.judge.answers.extract import extract_code
@@ -84,10 +84,10 @@ def choose_tasks(tasks: Sequence[Task], held_out: Sequence[Task], left_out: Coun
 class Teacher:
     """Writes passing answers to the output file and failed ones to NAME.rejected.jsonl, and resumes from both."""
 
-    def __init__(self, backend: Backend, judge: Judge, output: Path, spent: Spent) -> None:
+    def __init__(self, backend: Backend, judge: Judge, output: Path, budget: TokenBudget) -> None:
         self._backend = backend
         self._judge = judge
-        self._spent = spent
+        self._budget = budget
         self._rows = RowFile(output)
         self._rejected = RowFile(output.with_name(f"{output.stem}.rejected.jsonl"))
         self.kept = 0
@@ -109,7 +109,7 @@ class Teacher:
         solved = len(done.intersection(task.id for task in tasks))
 
         async def work(task: Task) -> None:
-            if not self._spent.is_used_up:
+            if not self._budget.is_used_up:
                 passed = await self._ask(task, failures.setdefault(task.id, []))
                 stage.solved += passed
                 stage.done += 1
@@ -166,12 +166,12 @@ class Teacher:
         prefill = f"\n\nBegin your answer with:\n{task.form.prefill}" if task.form.prefill else ""
 
         reason = "the limit of cost, tokens or time was reached"
-        while len(failures) < TRIES and not self._spent.is_used_up:
+        while len(failures) < TRIES and not self._budget.is_used_up:
             shown_failures = [] if task.solution else failures  # to say that "yes" is wrong would give away "no"
             reply = await self._backend.ask(system, "\n\n".join([task.text, *shown_failures]) + prefill)
-            self._spent.take(reply)
-            if reply.lacks:  # nothing was verified, so the next command asks again
-                reason = reply.lacks
+            self._budget.take(reply)
+            if reply.error:  # nothing was verified, so the next command asks again
+                reason = reply.error
                 if reply.details and reason not in self.failed:
                     log.warning("no answer to %s: %s", task.id, reply.problem)
                 self._rejected.append({"id": task.id, "reason": reply.problem, "reply": reply.text})

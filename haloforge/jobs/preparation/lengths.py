@@ -14,7 +14,7 @@ from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.start import find_start
 from haloforge.model.checkpoint import read_context_length
-from haloforge.model.vision import ImageTokenCounter, count_most_images, require_vision_model
+from haloforge.model.vision import ImageTokenCounter, count_max_images, require_vision_model
 
 log = logging.getLogger("haloforge")
 
@@ -60,7 +60,7 @@ def check_lengths(
             f"generation.max_model_len is {limit}, but {base_dir} has a context of {model_context} tokens: lower it"
         )
 
-    has_images = bool(count_most_images(prompts))
+    has_images = bool(count_max_images(prompts))
     if has_images:
         require_vision_model(base_dir)
     tokenizer = load_tokenizer(base_dir, config.model.trust_remote_code, config.model.template)

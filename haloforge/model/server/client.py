@@ -1,6 +1,6 @@
 """The one client for servers that speak OpenAI's protocol: benchmarks, teachers and task generation all use it.
 
-It adapts each request to what the server accepts. If the server fails on one task, `Reply.lacks` says why; if it fails
+It adapts each request to what the server accepts. If the server fails on one task, `Reply.error` says why; if it fails
 on everything, RunStopped is raised. Each request asks for one completion, because many servers allow no more.
 """
 
@@ -48,7 +48,7 @@ PROVIDER_INFILL = {
     "codestral.mistral.ai": ("/v1/fim/completions", "codestral"),
 }
 """For each provider: its route that takes a `suffix`, and the name prefix of the models that support it."""
-NAMED_MODELS = 8
+MAX_LISTED_MODELS = 8
 """An error about an unknown model lists at most this many of the server's models."""
 _VARIABLES = "chat_template_kwargs"
 _TEXT_FIELDS = ("prompt", "suffix", "input_prefix", "input_suffix")
@@ -168,7 +168,7 @@ class Client:
             reply = await self._send_adapting(route, request)
             if self._was_shortened(request, reply.tokens_in):
                 return replace(
-                    reply, lacks=SHORTENED, details=f"it read {reply.tokens_in} tokens; give it more context"
+                    reply, error=SHORTENED, details=f"it read {reply.tokens_in} tokens; give it more context"
                 )
             return reply
         except RequestFailed as e:
@@ -176,19 +176,19 @@ class Client:
 
         says_too_long = failure.status in (400, 422, 500) and NO_ROOM.search(str(failure))
         if failure.status == 413 or says_too_long:
-            return Reply("", tokens_in=0, tokens_out=0, lacks=TOO_LONG, details=str(failure))
+            return Reply("", tokens_in=0, tokens_out=0, error=TOO_LONG, details=str(failure))
 
         # The task is to blame only if the server still answers a trivial request.
         is_refusal = failure.status in (400, 403, 422)
         may_be_the_task = is_refusal or failure.status in (BROKEN, TIMED_OUT) or failure.status >= 500
         if may_be_the_task and await self._answers_trivial_request(route, request):
             if is_refusal:
-                lacks = REFUSED
+                error = REFUSED
             elif failure.status == TIMED_OUT:
-                lacks = TOO_SLOW
+                error = TOO_SLOW
             else:
-                lacks = FAILED
-            return Reply("", tokens_in=0, tokens_out=0, lacks=lacks, details=str(failure), seconds=failure.seconds)
+                error = FAILED
+            return Reply("", tokens_in=0, tokens_out=0, error=error, details=str(failure), seconds=failure.seconds)
         raise await self._explain(failure)
 
     def _was_shortened(self, request: Request, tokens_read: int) -> bool:
@@ -228,7 +228,7 @@ class Client:
                         "",
                         tokens_in=0,
                         tokens_out=tokens_spent,
-                        lacks=e.models_fault,
+                        error=e.models_fault,
                         details=str(e),
                         has_thought=bool(tokens_spent),
                         seconds=e.seconds,
@@ -244,7 +244,7 @@ class Client:
         for name in sorted(quirks.dropped - self.quirks.dropped - {"system"}):
             log.warning("%s takes no %s, so the server's default counts", self.model, name)
         # A limit that was lowered for a context overflow is not remembered, because a shorter task has more room.
-        max_tokens = self.quirks.most_tokens if overflowed_context else quirks.most_tokens
+        max_tokens = self.quirks.max_tokens if overflowed_context else quirks.max_tokens
         self.quirks = Quirks(quirks.limit_name, max_tokens, quirks.dropped | self.quirks.dropped)
         return reply
 
@@ -302,8 +302,8 @@ class Client:
             advice = f"; {'correct the key, or ' if self._key else ''}export {KEY_VARIABLE}=… with this server's key"
         elif failure.status in (400, 404) and "model" in str(failure).lower():
             names = [str(model["id"]) for model in await self.list_models()]
-            ellipsis = ", …" if len(names) > NAMED_MODELS else ""
-            advice = f"; its models are {', '.join(names[:NAMED_MODELS])}{ellipsis}" if names else ""
+            ellipsis = ", …" if len(names) > MAX_LISTED_MODELS else ""
+            advice = f"; its models are {', '.join(names[:MAX_LISTED_MODELS])}{ellipsis}" if names else ""
         elif failure.status == 404 or 300 <= failure.status < 400:
             advice = "; correct --url"
         elif failure.wait_s:
@@ -317,7 +317,7 @@ def _parse_reply(route: str, body: Mapping[str, Any]) -> Reply:
         reply = _OWN_ROUTES.get(route, parse_completion)(body)
     except (LookupError, TypeError, AttributeError, ValueError):
         raise RequestFailed(BROKEN, f"the reply of {route} is not what its protocol has") from None
-    if reply.lacks == FAILED:
+    if reply.error == FAILED:
         raise RequestFailed(BROKEN, "it broke off the reply")
     return reply
 

@@ -57,7 +57,7 @@ _MODELS_FAULTS = {
         r"|output_parse_failed|tool_use_failed"  # Groq
     ),
 }
-"""Matches server errors that are caused by the model's output, keyed by the `Reply.lacks` that they stand for."""
+"""Matches server errors that are caused by the model's output, keyed by the `Reply.error` that they stand for."""
 _NO_ROUTE = re.compile(r"Unexpected endpoint")
 """LM Studio's error for an unknown route, which comes with status 200."""
 
@@ -70,7 +70,7 @@ class RequestFailed(Exception):
         self.status = status
         self.wait_s = wait_s
         self.models_fault: str | None = None
-        """The value for `Reply.lacks`, if the server says that the model's output caused the failure."""
+        """The value for `Reply.error`, if the server says that the model's output caused the failure."""
         self.seconds = 0.0
 
 

@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass, replace
 from typing import Any
 
-FEWEST_TOKENS = 256
+MIN_TOKEN_LIMIT = 256
 """A token limit that the server refuses is lowered, but not below this."""
 NO_ROOM = re.compile(r"context[ _](?:length|size|window)|maximum model length|too (?:long|large)", re.I)
 """Matches an error about a request that does not fit the model's context."""
@@ -29,7 +29,7 @@ class Quirks:
 
     limit_name: str = "max_tokens"
     """The name under which the server's chat route takes the token limit."""
-    most_tokens: int | None = None
+    max_tokens: int | None = None
     """The highest token limit that is sent, or None for no cap."""
     dropped: frozenset[str] = frozenset()
     """The parameters that the server refuses. "system" stands for the system role."""
@@ -49,7 +49,7 @@ class Quirks:
             fitted["messages"] = [{**first, "content": content}, *others]
 
         limit_name = self.limit_name if messages else "max_tokens"
-        return {**fitted, limit_name: min(tokens, self.most_tokens or tokens)}
+        return {**fitted, limit_name: min(tokens, self.max_tokens or tokens)}
 
     def adapt(self, sent: Request, message: str) -> Quirks | None:
         """Return updated quirks for a retry of the refused request, or None if the error is not recognised."""
@@ -65,7 +65,7 @@ class Quirks:
             if not overflows_context:
                 candidates += map(int, re.findall(r"\d+", message.partition(",")[2]))
             lower_limit = max(limit for limit in candidates if limit < max(1, tokens))
-            return replace(self, most_tokens=lower_limit) if lower_limit >= FEWEST_TOKENS else None
+            return replace(self, max_tokens=lower_limit) if lower_limit >= MIN_TOKEN_LIMIT else None
 
         # Drop the optional parameters that the error names.
         sent_names = [name for name in _OPTIONAL if name in sent]

@@ -35,7 +35,7 @@ class Reply:
     tokens_in: int
     tokens_out: int
     """Tokens of the text and of the thought; 0 where the server does not count."""
-    lacks: str | None = None
+    error: str | None = None
     """Why the reply is incomplete, as one of the constants above, or None if it is complete."""
     details: str = ""
     """The server's message for a refusal or a failure."""
@@ -55,11 +55,11 @@ class Reply:
     @property
     def problem(self) -> str:
         """Why the reply is incomplete, followed by the server's message."""
-        return ": ".join(filter(None, (self.lacks, self.details)))
+        return ": ".join(filter(None, (self.error, self.details)))
 
 
 def classify_failure(text: str, reason: str | None) -> str | None:
-    """Return the value of `Reply.lacks` for a reply with this text and finish reason."""
+    """Return the value of `Reply.error` for a reply with this text and finish reason."""
     return _FAILURE_BY_FINISH_REASON.get(str(reason)) or (None if text.strip() else EMPTY)
 
 
@@ -79,16 +79,16 @@ def parse_completion(body: Mapping[str, Any]) -> Reply:
     reasoning_tokens = unlisted_tokens or (usage.get("completion_tokens_details") or {}).get("reasoning_tokens")
 
     reason = choice.get("finish_reason")
-    lacks = DECLINED if message.get("refusal") else classify_failure(text, reason)
+    error = DECLINED if message.get("refusal") else classify_failure(text, reason)
     has_generated = reason or tokens_out or thought
-    if choice.get("error") or (lacks == EMPTY and not has_generated):
-        lacks = FAILED
+    if choice.get("error") or (error == EMPTY and not has_generated):
+        error = FAILED
 
-    ends_in_thought = lacks == CUT_OFF and not text and "message" in choice
+    ends_in_thought = error == CUT_OFF and not text and "message" in choice
     has_thought = bool(str(thought).strip() or reasoning_tokens or ends_in_thought or shows_thought(text))
     model = str(body.get("model") or "")
     return Reply(
-        text, tokens_in, tokens_out + unlisted_tokens, lacks, thought=str(thought), has_thought=has_thought, model=model
+        text, tokens_in, tokens_out + unlisted_tokens, error, thought=str(thought), has_thought=has_thought, model=model
     )
 
 
@@ -98,16 +98,16 @@ def parse_message(body: Mapping[str, Any]) -> Reply:
     usage = body.get("usage") or {}
     tokens_in = sum(count or 0 for name, count in usage.items() if name.endswith("input_tokens"))
     tokens_out = usage.get("output_tokens") or 0
-    lacks = classify_failure(text, body["stop_reason"])
-    return Reply(text, tokens_in, tokens_out, lacks, thought=thought)
+    error = classify_failure(text, body["stop_reason"])
+    return Reply(text, tokens_in, tokens_out, error, thought=thought)
 
 
 def parse_generated(body: Mapping[str, Any]) -> Reply:
     """Read the reply of Ollama's `/api/generate`."""
     tokens_in = int(body.get("prompt_eval_count") or 0)
     tokens_out = int(body.get("eval_count") or 0)
-    lacks = classify_failure(body["response"], body.get("done_reason"))
-    return Reply(body["response"], tokens_in, tokens_out, lacks, model=str(body.get("model") or ""))
+    error = classify_failure(body["response"], body.get("done_reason"))
+    return Reply(body["response"], tokens_in, tokens_out, error, model=str(body.get("model") or ""))
 
 
 def parse_infill(body: Mapping[str, Any]) -> Reply:

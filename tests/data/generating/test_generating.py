@@ -63,9 +63,9 @@ def test_every_reason_for_an_end_that_the_sdk_knows_is_understood(service, name)
     whole = {"stop", "tool_calls", "function_call", "end_turn", "stop_sequence", "tool_use"}
     service.replies = ["", *((GOOD, reason) for reason in reasons)]
     empty, *others = ask(service, name, 1 + len(reasons))
-    assert empty.lacks == "the reply was empty"
+    assert empty.error == "the reply was empty"
     assert {one.text for one in others} == {GOOD}
-    assert {reason for reason, one in zip(reasons, others, strict=True) if not one.lacks} == whole & {*reasons}
+    assert {reason for reason, one in zip(reasons, others, strict=True) if not one.error} == whole & {*reasons}
 
 
 @pytest.mark.parametrize("name", ["ollama", "anthropic"])

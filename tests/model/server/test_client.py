@@ -115,11 +115,11 @@ def test_a_short_context_lowers_the_limit_of_each_task_as_far_as_that_needs(serv
 
     service.answer = count
     long, too_long, short = chat(service.url, "x" * 3500, "x" * 5000, "x")
-    assert (long.text, too_long.lacks, short.text) == ("512", TOO_LONG, "2048")
+    assert (long.text, too_long.error, short.text) == ("512", TOO_LONG, "2048")
 
 
 @pytest.mark.parametrize(
-    ("failure", "lacks"),
+    ("failure", "error"),
     [
         ((400, "Content Exists Risk"), REFUSED),
         ((403, "Your input was flagged"), REFUSED),
@@ -129,9 +129,9 @@ def test_a_short_context_lowers_the_limit_of_each_task_as_far_as_that_needs(serv
         (Raw(200, {"unheard": "of"}), FAILED),
     ],
 )
-def test_a_failure_costs_one_task_if_the_server_answers_others_and_else_stops(service, failure, lacks):
+def test_a_failure_costs_one_task_if_the_server_answers_others_and_else_stops(service, failure, error):
     service.answer = lambda request: failure if request["messages"][-1]["content"] == "bad" else "yes"
-    assert [reply.lacks for reply in chat(service.url, "bad", "good")] == [lacks, None]
+    assert [reply.error for reply in chat(service.url, "bad", "good")] == [error, None]
     service.answer = lambda _: failure
     with pytest.raises(RunStopped, match="the same command continues"):
         chat(service.url, "good")
@@ -152,7 +152,7 @@ def test_a_failure_costs_one_task_if_the_server_answers_others_and_else_stops(se
 def test_replies_of_the_providers_are_read(service, response, read):
     service.replies = [response]
     (reply,) = chat(service.url, "a")
-    assert (reply.text, reply.lacks, reply.thought) == read
+    assert (reply.text, reply.error, reply.thought) == read
 
 
 @pytest.mark.parametrize(
@@ -177,8 +177,8 @@ def test_of_temperature_and_top_p_the_first_is_kept_but_a_users_field_is_never_d
         chat(service.url, "a", temperature=0.7, fields={"top_p": 0.9})
 
 
-@pytest.mark.parametrize(("words", "read", "lacks"), [(500, 500, None), (1100, 514, SHORTENED), (900, 1024, SHORTENED)])
-def test_ollama_continues_without_its_template_and_a_shortened_prompt_is_noticed(service, words, read, lacks):
+@pytest.mark.parametrize(("words", "read", "error"), [(500, 500, None), (1100, 514, SHORTENED), (900, 1024, SHORTENED)])
+def test_ollama_continues_without_its_template_and_a_shortened_prompt_is_noticed(service, words, read, error):
     service.routes["/api/ps"] = lambda _: Raw(200, {"models": [{"name": "m:latest", "context_length": 1024}]})
     service.routes["/api/generate"] = lambda request: Raw(
         200, {"response": f"{request['raw']} {request['options']}", "prompt_eval_count": read}
@@ -190,7 +190,7 @@ def test_ollama_continues_without_its_template_and_a_shortened_prompt_is_noticed
             return await client.complete("word " * words, max_tokens=9, temperature=0)
 
     reply = asyncio.run(complete())
-    assert (reply.text, reply.lacks) == ("True {'temperature': 0, 'num_predict': 9}", lacks)
+    assert (reply.text, reply.error) == ("True {'temperature': 0, 'num_predict': 9}", error)
 
 
 @pytest.mark.parametrize(
@@ -211,7 +211,7 @@ def test_a_parameter_that_a_refusal_names_is_dropped_and_named(service, caplog, 
 @pytest.mark.parametrize("status", [504, 524])
 def test_a_request_that_a_gateway_gave_up_is_sent_only_once_more(service, status):
     service.answer = lambda asked: status if "slow" in str(asked) else "yes"
-    assert chat(service.url, "slow")[0].lacks == FAILED
+    assert chat(service.url, "slow")[0].error == FAILED
     assert sum("slow" in str(asked) for asked in service.asked) == 2
 
 

@@ -17,7 +17,7 @@ from haloforge.commands.options import AsJson, Debug, show_json
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
 from haloforge.core.ownership import has_content, is_json_with, require_own_file
-from haloforge.core.records import COMPILED, INFRA_ERROR, STATUSES, UNKNOWN, VerifyResult
+from haloforge.core.records import COMPILED, INFRA_ERROR, SCORED, STATUSES, UNKNOWN, VerifyResult
 from haloforge.judge.judging import AnswerJudge, verify_answers
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verdicts.rows import VerdictRows, make_result_row
@@ -138,6 +138,7 @@ async def run_job(
         stage = Stage("verify", unit="answers", total=total, done=len(finished), cached=len(finished))
         stage.statuses.update(row["status"] for row in finished.values())
         stage.solved = sum(row["success"] for row in finished.values())
+        stage.reward_sum = sum(row["reward"] or 0.0 for row in finished.values() if row["status"] == SCORED)
         from_cache = 0
 
         def emit(id: str, result: VerifyResult, answer: str = "") -> None:

@@ -17,7 +17,8 @@ from typing import Any
 import pytest
 
 from haloforge.commands.verifiers import format_node
-from haloforge.commands.verify import format_verdict
+from haloforge.commands.verify import format_verdict, run_job
+from haloforge.commands.verify_job import prepare_job
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Task, VerifyResult
 from haloforge.judge.judge import Judge
@@ -342,6 +343,22 @@ def test_bad_rows_may_be_unknown_instead_of_the_end(place):
     assert "no expected output" in found["unexpected"][2]
     out, _ = verify("--input", "in.jsonl", "--output", "out.jsonl", "--skip-bad", code=1)
     assert "6 were in the output file already, 0 in" in out
+
+
+def test_the_mean_reward_includes_the_verdicts_from_before_a_resume(place):
+    Path("reward.py").write_text("def length(completions):\n    return [len(text) / 10 for text in completions]\n")
+    write("in.jsonl", [{"id": text, "prompt": f"Say {text}.", "completion": text} for text in ("ab", "cdef")])
+
+    def run() -> Stage:
+        options = {"language": None, "prompts": None, "settings": {}, "skip_bad": False, "cluster": None}
+        job = prepare_job(None, "in.jsonl", kind="reward.py:length", **options)
+        return asyncio.run(run_job(job, "out.jsonl", no_cache=True, quiet=True, single=False, as_json=False))
+
+    run()
+    write("out.jsonl", read("out.jsonl")[:1])
+    resumed = run()
+    assert resumed.cached == 1
+    assert resumed.record()["mean_reward"] == pytest.approx(0.3)
 
 
 def test_one_source_file_gets_a_verdict_in_words_in_the_language_of_its_suffix(place):

@@ -3,8 +3,8 @@
     preparing.py    finds the project's files, parts and environments; recording.py runs its tests, to record which
                     tests reach which lines; passes.py spreads those runs over the cores
     kinds.py        the kinds of tasks, at the places that syntax.py finds
-    trials.py       a place becomes a task if the tests notice its mutants (mutating.py, switches.py)
-    prompts.py      what the model is shown
+    trials.py       a place becomes a task if the tests notice its mutants (mutating.py, mutant_runner.py, switches.py)
+    prompts.py      what the model is shown, of the declarations and tests that context.py finds
     gate.py         the verifier must accept a task's reference, and reject its cheats (cheats.py)
     output.py       the task file, which the same command resumes; summary.py describes it
 
@@ -27,11 +27,12 @@ from haloforge.core.errors import BadInput
 from haloforge.data.mining import preparing
 from haloforge.data.mining.gate import Gate
 from haloforge.data.mining.kinds import EASY_ROUND, KIND_NAMES, LAST_ROUND, ROUNDS
+from haloforge.data.mining.mutant_runner import Findings
 from haloforge.data.mining.output import Output
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.summary import describe_mining
 from haloforge.data.mining.syntax import Function
-from haloforge.data.mining.trials import Findings, Refusal, Trials
+from haloforge.data.mining.trials import Refusal, Trials
 from haloforge.data.sets import offer_sets
 from haloforge.judge import sandbox
 from haloforge.judge.verifiers import Verifier, get_verifier

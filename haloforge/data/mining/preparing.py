@@ -12,10 +12,11 @@ from posixpath import basename
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.files import RowFile
+from haloforge.data.mining.mutant_runner import Findings
 from haloforge.data.mining.passes import Passes
 from haloforge.data.mining.recording import Recording, record_part
 from haloforge.data.mining.sources import Sources
-from haloforge.data.mining.trials import Findings, Trials
+from haloforge.data.mining.trials import Trials
 from haloforge.data.sets import offer_sets
 from haloforge.judge import sandbox
 from haloforge.judge.answers.detect import parse_language

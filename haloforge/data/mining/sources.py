@@ -7,7 +7,8 @@ import stat
 from functools import lru_cache
 from posixpath import relpath
 
-from haloforge.data.mining.prompts import Context
+from haloforge.data.mining.context import Context
+from haloforge.data.mining.prompts import PromptWriter
 from haloforge.data.mining.syntax import Function, SourceFile
 from haloforge.judge.verifiers.projects import layout
 from haloforge.judge.verifiers.projects.request import Request
@@ -28,7 +29,8 @@ class Sources:
         self._project = project
         self._language = language
         self.parse = lru_cache(maxsize=16)(self._parse)
-        self.context = Context(project.name, language, request.options.prompt_tokens)
+        self.context = Context(language)
+        self.writer = PromptWriter(project.name, self.context, request.options.prompt_tokens)
         self.paths: list[str] = []
         self.functions: list[Function] = []
 

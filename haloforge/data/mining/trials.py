@@ -1,59 +1,35 @@
-"""Runs the tests on mutants of functions (trials), and makes tasks of the places where the tests notice the mutants."""
+"""Makes tasks of the places whose mutants the tests notice. mutant_runner.py runs those tests."""
 
 from __future__ import annotations
 
 import re
-from collections import Counter, defaultdict
 from collections.abc import Container, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
 from haloforge.core import records as r
-from haloforge.core.records import Answer, Place, Task
+from haloforge.core.records import Answer, Task
 from haloforge.data.mining.cheats import list_cheats, write_table
 from haloforge.data.mining.gate import ACCEPTS_TABLE, Gate
 from haloforge.data.mining.kinds import Candidate, Round, list_candidates
+from haloforge.data.mining.mutant_runner import Findings, MutantRunner
 from haloforge.data.mining.mutating import Mutation, garble_unshown_texts, list_stub_functions
 from haloforge.data.mining.prompts import MIN_REJECTING_TESTS
 from haloforge.data.mining.sources import Sources
-from haloforge.data.mining.switches import MUTANT_VARIABLE, Switches
 from haloforge.data.mining.syntax import Function
-from haloforge.judge.verifiers.projects.placing import place_answer, replace_lines
+from haloforge.judge.verifiers.projects.placing import place_answer
 from haloforge.judge.verifiers.projects.suites.base import (
-    Edit,
     Suite,
     SuiteBroken,
-    SuiteRun,
-    TimeLimit,
-    compute_time_limit,
 )
 from haloforge.judge.verifiers.projects.suites.by_file import FileSuite
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 from haloforge.judge.verifiers.projects.verifier import TRUST
 
-MAX_TRIAL_TESTS = 20
-"""The most tests that a trial runs on a mutant. A full verdict runs all tests that reach the place."""
-MAX_TRIAL_S = 0.5
-"""The limit of those tests' total recorded time."""
-MIN_TIME_LIMIT_S = 0.3
-"""The floor of a mutant's time limit, which is short because many planted bugs cause endless loops."""
-TIME_MULTIPLE = 3.0
 MAX_COMPILED_LINES = 120
 """The length limit of a Rust or Go function, because each mutant is a copy of it."""
 MAX_STUBBED_FUNCTIONS = 5
-
-
-class _TestRank(NamedTuple):
-    """A sort key: the test that is likeliest to catch a mutant has the lowest."""
-
-    missed_last_mutant: bool
-    omits_function_name: bool
-    case_number: int
-    """Counts the cases of a parametrised test, so that one case of each comes before any second."""
-    negated_size: int
-    """Prefers the test file with more tests, which `Trials._choose_names` narrows."""
-    seconds: float
 
 
 class Refusal(NamedTuple):
@@ -64,17 +40,8 @@ class Refusal(NamedTuple):
     where: str
 
 
-@dataclass
-class Findings:
-    """What the trials of a part have found, kept for its other functions and for later rounds."""
-
-    passes_alone: dict[str, bool] = field(default_factory=dict)
-    """Whether each test passes when it runs alone on the original code."""
-    runs: dict[Function, dict[Mutation, SuiteRun]] = field(default_factory=lambda: defaultdict(dict))
-
-
 class Trials:
-    """Runs mutants against one suite. Not thread-safe. `stored` is the stored project's path, which tasks refer to."""
+    """Makes tasks with one suite. Not thread-safe. `stored` is the stored project's path, which tasks refer to."""
 
     def __init__(self, suite: Suite, sources: Sources, test_s: float, stored: str, findings: Findings) -> None:
         self._suite = suite
@@ -82,13 +49,7 @@ class Trials:
         self._part = suite.part
         self._sources = sources
         self._test_s = test_s
-        self._stored = stored
-        self._passes_alone = findings.passes_alone
-        self._runs = findings.runs
-        self._switches: Switches | None = None
-        self._last_failed_test = ""
-        self._chosen_names: dict[tuple[Function | str, ...], Sequence[str]] = {}
-        """Maps a function and its test files to the tests in those files that its mutants are tried on."""
+        self._runner = MutantRunner(suite, sources, stored, findings)
 
     def check_stub_fails(self) -> None:
         """Raise SuiteBroken unless the tests fail when a failing stub is placed like an answer."""
@@ -97,12 +58,12 @@ class Trials:
             for function in self._sources.functions
             if not self._explain_unusable_place(function, function.body)
         ]
-        reached.sort(key=lambda function: -len(self._find_tests(function, function.body)))
+        reached.sort(key=lambda function: -len(self._runner.find_tests(function, function.body)))
         for function in reached[:MAX_STUBBED_FUNCTIONS]:
             file = self._sources.parse(function.path)
             failing = list_stub_functions(file, function)[0]
-            tests, limit = self._choose_tests(function, function.body)
-            task = Task("", "", self._part.language, place=self._place(function, function.body))
+            tests, limit = self._runner.choose_tests(function, function.body)
+            task = Task("", "", self._part.language, place=self._runner.make_place(function, function.body))
             placed = place_answer(Answer(failing.text, task, as_it_stands=True), file.text)
             if placed and self._suite.run(tests, placed.edit, limit).status == r.TESTS_FAILED:
                 return
@@ -132,7 +93,7 @@ class Trials:
                 continue
 
             file = self._sources.parse(function.path)
-            possible = list(list_candidates(file, function, partial(self._find_tests, function)))
+            possible = list(list_candidates(file, function, partial(self._runner.find_tests, function)))
             made_kinds[function] = [candidate.kind for candidate in possible if self._name(candidate) in known]
             for candidate in possible:
                 name = self._name(candidate)
@@ -150,9 +111,9 @@ class Trials:
             return
 
         for function, function_candidates in candidates.items():
-            self._last_failed_test = ""
+            self._runner.begin_function()
             if isinstance(self._suite, FileSuite) and not self._explain_unusable_place(function, function.body):
-                self._choose_names(self._suite, function)
+                self._runner.choose_names(self._suite, function)
             for candidate in function_candidates:
                 if self._name(candidate) in known or not round_.wants(candidate, made_kinds[function]):
                     continue
@@ -169,27 +130,30 @@ class Trials:
         """Return the candidate's task, or the reason why it gives none."""
         outcome = self._pass_gate(candidate, gate)
         if isinstance(self._suite, FileSuite) and not self._suite.confirm_trials():
-            self._runs[candidate.function] = {}
-            self._chosen_names = {}
+            self._runner.forget_runs(candidate.function)
             return self._pass_gate(candidate, gate)
         return outcome
 
     def _pass_gate(self, candidate: Candidate, gate: Gate) -> Task | str:
         """Write a task and check it. If the values that its prompt shows suffice to pass, rewrite it without them."""
         function = candidate.function
-        shortcut = partial(self._predict_status, candidate.function)
+        shortcut = partial(self._runner.predict_status, candidate.function)
         if fault := self._explain_unusable_place(function, candidate.lines):
             return fault
 
         def screen(cheat: Mutation) -> str | None:
             """Return a cheat's status. A whole-body cheat rules out all tasks of its function, so only that is worth a
             full verdict when its trial passes."""
-            return shortcut(cheat) if cheat.lines == function.body else self._run(function, cheat).status
+            return shortcut(cheat) if cheat.lines == function.body else self._runner.run(function, cheat).status
 
         # Try the cheats first, on a prompt without tests.
-        prompt = self._sources.context.write_prompt(self._sources.parse(function.path), candidate, ())
+        prompt = self._sources.writer.write_prompt(self._sources.parse(function.path), candidate, ())
         minimal_task = Task(
-            "", prompt, self._part.language, tests_kind="project", place=self._place(function, candidate.lines)
+            "",
+            prompt,
+            self._part.language,
+            tests_kind="project",
+            place=self._runner.make_place(function, candidate.lines),
         )
         if fault := gate.find_cheat(minimal_task, screen):
             return fault
@@ -201,26 +165,11 @@ class Trials:
                 break
         return fault or task
 
-    def _predict_status(self, function: Function, mutant: Mutation) -> str | None:
-        """Return a mutant's status if a trial settles it: some of its tests reject it, or all of them accept it."""
-        if self._switches and (function, mutant) not in self._switches.wanted:
-            return None
-        run = self._run(function, mutant)
-        is_narrowed = any(function in key for key in self._chosen_names)
-        numbers = self._find_tests(function, mutant.lines)
-
-        if run.status != r.PASSED or (not is_narrowed and run.passed == len(numbers)):
-            return run.status
-        if not self._switches:
-            return None
-        # cheaper than a verdict, which rebuilds
-        return self._run_tests(function, mutant, *self._select_tests(numbers)).status
-
     def draft_task(self, candidate: Candidate, shows_values: bool = True) -> Task | str:
         """Return the candidate's task before the gate has seen it, or the reason why there is none."""
         function = candidate.function
         file = self._sources.parse(candidate.function.path)
-        run_of = partial(self._run, function)
+        run_of = partial(self._runner.run, function)
 
         def is_caught(mutant: Mutation) -> bool:
             return run_of(mutant).status == r.TESTS_FAILED and bool(run_of(mutant).message)
@@ -237,7 +186,7 @@ class Trials:
             return "places where the tests notice no planted bug"
 
         run = run_of(bug)
-        tests = self._choose_tests(function, candidate.lines)[0]
+        tests = self._runner.choose_tests(function, candidate.lines)[0]
         shown_bug = ""
         message = ""
         if candidate.kind.shows_bug:
@@ -245,33 +194,10 @@ class Trials:
             shown_bug = bug.text
             message = _tidy_message(run.message)
 
-        rejections = self._count_rejections(function, bug) if shows_values else 0
-        text = self._sources.context.write_prompt(file, candidate, tests, shown_bug, message, rejections, run.failures)
-        prefill = self._sources.context.write_prefill(file, candidate, shown_bug, rejections)
+        rejections = self._runner.count_rejections(function, bug) if shows_values else 0
+        text = self._sources.writer.write_prompt(file, candidate, tests, shown_bug, message, rejections, run.failures)
+        prefill = self._sources.writer.write_prefill(file, candidate, shown_bug, rejections)
         return self._make_task(candidate, text, prefill, bug) if text else "places that do not fit --prompt-tokens"
-
-    def _count_rejections(self, function: Function, mutant: Mutation) -> int:
-        """Count the tests that reject the mutant, until there are enough. The function's doctest does not count."""
-        run = self._run(function, mutant)
-        seen = set()
-        count = 0
-        if run.failures:
-            return len(run.failures)
-
-        # Each run reports one failing test, so run again without the tests that have failed so far.
-        while run.failed and run.status == r.TESTS_FAILED:
-            name = run.failed.partition("[")[0]
-            if name in seen:
-                break
-            seen.add(name)
-            is_own_doctest = name.endswith(f".{function.name}")
-            if not is_own_doctest:
-                count += 1
-
-            tests, limit = self._choose_tests(function, mutant.lines, other_than=seen)
-            if tests and count < MIN_REJECTING_TESTS:
-                run = self._confirm(self._run_tests(function, mutant, tests, limit), limit)
-        return count
 
     def _make_task(self, candidate: Candidate, text: str, prefill: str, bug: Mutation) -> Task:
         function = candidate.function
@@ -289,7 +215,7 @@ class Trials:
             language=self._part.language,
             tests_kind="project",
             reference=file.read_lines(lines) + "\n",
-            place=replace(self._place(function, candidate.lines), prefill=prefill),
+            place=replace(self._runner.make_place(function, candidate.lines), prefill=prefill),
             metadata=metadata,
         )
 
@@ -297,12 +223,9 @@ class Trials:
         function = candidate.function
         return f"{self._project.name}/{function.path}/{function.name}/{candidate.kind.name}-{candidate.lines[0]}"
 
-    def _place(self, function: Function, lines: tuple[int, int]) -> Place:
-        return Place(self._stored, function.path, function.name, function.first, function.body, lines)
-
     def _explain_unusable_function(self, function: Function) -> str:
         start, end = function.body
-        if not self._find_tests(function, function.body):
+        if not self._runner.find_tests(function, function.body):
             return "functions that no test runs"
         called_at_import = self._part.setup.get("defined", {}).get(function.path, ())
         if any(start <= line <= end for line in called_at_import):
@@ -320,100 +243,12 @@ class Trials:
         if any(start <= line <= end for line in run_at_import):
             return "places that run while the tests are imported"
 
-        tests = self._find_tests(function, lines)
+        tests = self._runner.find_tests(function, lines)
         if not tests:
             return "places that no test runs"
         if sum(self._part.seconds[number] for number in tests) > self._test_s:
             return "places whose tests take more than --test-seconds"
         return self._explain_unusable_function(function)
-
-    def _find_tests(self, function: Function, lines: tuple[int, int]) -> list[int]:
-        return self._part.find_tests(function.path, range(lines[0], lines[1] + 1))
-
-    def _choose_tests(
-        self, function: Function, lines: tuple[int, int], other_than: Container[str] = ()
-    ) -> tuple[list[str], TimeLimit]:
-        """Choose tests that are likely to catch a mutant, and return them with their time limit.
-
-        Args:
-            other_than: the names of tests to leave out, whatever their parameters.
-        """
-        part = self._part
-        cases_seen = Counter[str]()
-        function_word = function.public_name.replace("_", "").lower()
-        ranks = {}
-        for number in self._find_tests(function, lines):
-            test = part.tests[number]
-            name = test.partition("[")[0]
-            cases_seen[name] += 1
-            if name in other_than:
-                continue
-
-            is_in_title = function_word in name.replace("_", "").lower()
-            is_named = is_in_title or self._sources.context.list_naming_tests(test, function)
-            size = len(part.setup["passing"][test]) if isinstance(self._suite, FileSuite) else 1
-            ranks[number] = _TestRank(
-                missed_last_mutant=test != self._last_failed_test,
-                omits_function_name=not is_named,
-                case_number=cases_seen[name],
-                negated_size=-size,
-                seconds=part.seconds[number],
-            )
-
-        chosen = list[int]()
-        spent_s = 0.0
-        for number in sorted(ranks, key=ranks.__getitem__)[:MAX_TRIAL_TESTS]:
-            if not chosen or spent_s + part.seconds[number] <= MAX_TRIAL_S:
-                chosen.append(number)
-                spent_s += part.seconds[number]
-        return self._select_tests(chosen)
-
-    def _select_tests(self, numbers: Sequence[int]) -> tuple[list[str], TimeLimit]:
-        limit = compute_time_limit(self._part, numbers, MIN_TIME_LIMIT_S, TIME_MULTIPLE)
-        return [self._part.tests[number] for number in numbers], limit
-
-    def _choose_names(self, suite: FileSuite, function: Function) -> None:
-        """Narrow a large test file to the tests that fail when the function throws, if they pass without the others."""
-        files, limit = self._choose_tests(function, function.body)
-        if sum(len(self._part.setup["passing"][file]) for file in files) > MAX_TRIAL_TESTS:
-            throwing = list_stub_functions(self._sources.parse(function.path), function)[0]
-            failures = self._run(function, throwing).failures
-            names = failures[:: 1 + len(failures) // MAX_TRIAL_TESTS]
-            if names and suite.run_trial(files, None, limit, names).status == r.PASSED:
-                self._chosen_names[function, *files] = names
-
-    def _make_edit(self, function: Function, mutant: Mutation) -> Edit:
-        source = self._sources.parse(function.path).text
-        return replace_lines(source, self._place(function, mutant.lines), *mutant.lines, mutant.text)
-
-    def _run(self, function: Function, mutant: Mutation) -> SuiteRun:
-        if mutant not in self._runs[function]:
-            tests, limit = self._choose_tests(function, mutant.lines)
-            run = self._confirm(self._run_tests(function, mutant, tests, limit), limit)
-            self._runs[function][mutant] = run
-            self._last_failed_test = run.failed or self._last_failed_test
-        return self._runs[function][mutant]
-
-    def _confirm(self, run: SuiteRun, limit: TimeLimit) -> SuiteRun:
-        """Return the run, or a pass if its failing test also fails by itself on the original code."""
-        if not run.failed or self._suite.records_tests_alone:
-            return run
-        if run.failed not in self._passes_alone:
-            self._passes_alone[run.failed] = self._suite.run([run.failed], None, limit).status == r.PASSED
-        return run if self._passes_alone[run.failed] else SuiteRun(r.PASSED)
-
-    def _run_tests(self, function: Function, mutant: Mutation, tests: list[str], limit: TimeLimit) -> SuiteRun:
-        if isinstance(self._suite, FileSuite):
-            names = self._chosen_names.get((function, *tests), ())
-            return self._suite.run_trial(tests, self._make_edit(function, mutant), limit, names)
-        if not isinstance(self._suite, CompiledSuite):
-            return self._suite.run(tests, self._make_edit(function, mutant), limit)
-
-        number = self._switches.numbers.get((function, mutant)) if self._switches else None
-        if not number:
-            return SuiteRun(r.COMPILE_ERROR)
-        run, _ = self._suite.run_built(tests, limit, {MUTANT_VARIABLE: str(number)})
-        return run
 
     def _build(self, suite: CompiledSuite, candidates: dict[Function, list[Candidate]]) -> str:
         """Build the candidates' mutants, all at once. Return why the build failed, or ""."""
@@ -422,20 +257,18 @@ class Trials:
         for function, function_candidates in candidates.items():
             for candidate in function_candidates:
                 file = files[function.path]
-                tests = self._choose_tests(function, candidate.lines)[0]
+                tests = self._runner.choose_tests(function, candidate.lines)[0]
                 mutants[function] += [*list_cheats(file, function, candidate.lines), *candidate.bugs]
                 if candidate.kind.shows_bug:
                     continue
 
                 # These mutants depend on the prompt, which may show the tests' expected values or hide them.
                 for rejections in (MIN_REJECTING_TESTS, 0):
-                    text = self._sources.context.write_prompt(file, candidate, tests, rejections=rejections)
+                    text = self._sources.writer.write_prompt(file, candidate, tests, rejections=rejections)
                     garbled = garble_unshown_texts(file, function, candidate.lines, text)
                     mutants[function] += filter(None, [garbled, write_table(file, function, text)])
 
-        numbers = {number for function in candidates for number in self._find_tests(function, function.body)}
-        self._switches = Switches(files, mutants)
-        return self._switches.install(suite, {self._part.tests[number].rpartition(" ")[0] for number in numbers})
+        return self._runner.build_mutants(suite, files, mutants)
 
 
 def _tidy_message(message: str) -> str:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from haloforge.data.mining.context import Context
 from haloforge.data.mining.kinds import list_candidates
-from haloforge.data.mining.prompts import CHARACTERS_PER_TOKEN, Context
+from haloforge.data.mining.prompts import CHARACTERS_PER_TOKEN, PromptWriter
 from haloforge.data.mining.syntax import SourceFile
 
 STEPS = "".join(f"        total += step_{n}\n" for n in range(40))
@@ -30,17 +31,18 @@ TESTS = "".join(
 
 
 def read(kind, tokens):
-    file, context = SourceFile("shop.py", SOURCE, "python"), Context("shop", "python", tokens)
+    file, context = SourceFile("shop.py", SOURCE, "python"), Context("python")
     functions = list(file.list_functions())
     context.add_source(file, functions)
     context.add_tests(SourceFile("shop/tests.py", "def test_basic(value):\n    return fees\n", "python"))
     context.add_tests(SourceFile("tests/test_shop.py", TESTS, "python"))
-    return context, file, next(one for one in list_candidates(file, functions[1], bool) if one.kind.name == kind)
+    candidate = next(one for one in list_candidates(file, functions[1], bool) if one.kind.name == kind)
+    return PromptWriter("shop", context, tokens), file, candidate
 
 
 def write_prompt(kind, tokens):
-    context, file, candidate = read(kind, tokens)
-    return context.write_prompt(file, candidate, ["tests/test_shop.py::Carts::test_basic[1]"])
+    writer, file, candidate = read(kind, tokens)
+    return writer.write_prompt(file, candidate, ["tests/test_shop.py::Carts::test_basic[1]"])
 
 
 def test_a_prompt_has_what_the_function_uses_and_its_own_test_but_no_other_body():
@@ -59,12 +61,12 @@ def test_a_long_function_is_cut_around_its_gap(tokens):
 
 
 def test_a_prefill_ends_where_the_wanted_code_begins():
-    context, file, function = read("function", 250)
-    assert context.write_prefill(file, function) == "```python\ndef total(self, net):"
+    writer, file, function = read("function", 250)
+    assert writer.write_prefill(file, function) == "```python\ndef total(self, net):"
     gap = read("gap", 250)[2]
     before = SOURCE.split("\n")[gap.lines[0] - 2].strip()
-    assert context.write_prefill(file, gap) == f"The line after `{before}` should be:\n\n```python\n"
-    repair = context.write_prefill(file, read("repair", 250)[2], "        total -= {1:\n  2}")
+    assert writer.write_prefill(file, gap) == f"The line after `{before}` should be:\n\n```python\n"
+    repair = writer.write_prefill(file, read("repair", 250)[2], "        total -= {1:\n  2}")
     assert repair == "The code `total -= {1: 2}` is wrong. It should be:\n\n```python\n"
 
 
@@ -87,18 +89,18 @@ def test_a_prefill_ends_where_the_wanted_code_begins():
     ],
 )  # fmt: skip
 def test_a_prompt_shows_properties_and_fields_as_they_are_used(path, language, source, shown):
-    file, context = SourceFile(path, source, language), Context("shop", language, 1024)
+    file, context = SourceFile(path, source, language), Context(language)
+    writer = PromptWriter("shop", context, 1024)
     functions = list(file.list_functions())
     context.add_source(file, functions)
-    text = context.write_prompt(file, next(list_candidates(file, functions[-1], bool)), [])
+    text = writer.write_prompt(file, next(list_candidates(file, functions[-1], bool)), [])
     assert [one for one in shown if one not in text] == [], text
 
 
 def test_a_function_that_no_test_names_is_shown_with_a_test_that_notices_its_bugs():
-    file, context = (
-        SourceFile("a.js", "function f(n) {\n  return n;\n}\n", "javascript"),
-        Context("a", "javascript", 999),
-    )
+    file = SourceFile("a.js", "function f(n) {\n  return n;\n}\n", "javascript")
+    context = Context("javascript")
+    writer = PromptWriter("a", context, 999)
     context.add_tests(SourceFile("t.js", 'it("runs", () => a());\nit("rejects", () => call());\n', "javascript"))
     candidate = next(list_candidates(file, next(file.list_functions()), bool))
-    assert 'it("rejects"' in context.write_prompt(file, candidate, ["t.js"], rejecting=["hooks rejects", "other"])
+    assert 'it("rejects"' in writer.write_prompt(file, candidate, ["t.js"], rejecting=["hooks rejects", "other"])

@@ -25,8 +25,8 @@ from haloforge.engine.sync_check import check_tensors
 from haloforge.hardware.budgets import MAX_ENGINE_GPU_SHARE, GpuPlan
 from haloforge.hardware.devices import GIB, NO_GPU_ENVIRONMENT
 from haloforge.hardware.sizing import compute_step_tokens
-from haloforge.model import checkpoint
 from haloforge.model.checkpoint import StartPoint
+from haloforge.model.metadata import read_adapter_shape, read_context_length
 from haloforge.progress.terminal import is_debug_on
 from haloforge.run.objectives import find_objective
 from haloforge.run.verifier_settings import build_verifier_arguments
@@ -134,7 +134,7 @@ def obtain_generator(
         cluster.engine_server.call("release_engine")
         return order.create_generator()
 
-    longer_settings = allow_longer_sequences(order.settings, plan, checkpoint.read_context_length(start.base_dir))
+    longer_settings = allow_longer_sequences(order.settings, plan, read_context_length(start.base_dir))
     order_with_weights = replace(order, weights=fingerprint(start.base_dir))
     was_running = cluster.engine_server.call("provide_engine", order_with_weights, longer_settings)
     if was_running:
@@ -219,7 +219,7 @@ def build_engine_settings(start: StartPoint, plan: ClusterPlan) -> EngineSetting
     modules = config.lora.target_modules
     lora = takes_adapters(start, plan)
     if start.adapter_dir and lora:
-        rank, modules = checkpoint.read_adapter_shape(start.adapter_dir)
+        rank, modules = read_adapter_shape(start.adapter_dir)
     assert generation.dtype != "auto"
     assert modules != "auto"
 

@@ -16,7 +16,7 @@ from typing import Any
 
 from benchmarks.browser import open_browser
 from haloforge.core import paths
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.metadata import read_json_object
 
 IMAGES = Path(__file__).parents[1] / "docs/images"
 WIDTH = 1280

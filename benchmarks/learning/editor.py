@@ -27,8 +27,9 @@ from haloforge.core.records import Task
 from haloforge.data.mining import Options, preparing
 from haloforge.data.mining.gate import Gate
 from haloforge.data.mining.kinds import Round
+from haloforge.data.mining.mutant_runner import Findings
 from haloforge.data.mining.sources import Sources
-from haloforge.data.mining.trials import Findings, Trials
+from haloforge.data.mining.trials import Trials
 from haloforge.data.splitting import ShownCode
 from haloforge.export.judging import PARALLEL_REQUESTS, start_llama_server
 from haloforge.improve.folder import REQUEST_FILE, ImproveFolder
@@ -38,7 +39,7 @@ from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.judge.verifiers.projects.stored import write_project
 from haloforge.judge.verifiers.projects.suites import SuitePool
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.metadata import read_json_object
 from haloforge.progress.stages import ListenerGroup
 
 START = "starting model"

@@ -16,7 +16,7 @@ from benchmarks.learning import mbpp
 from benchmarks.learning.studies import STUDENT, Study, format_rate, print_table
 from haloforge.benchmark.comparing import BOOTSTRAP_DRAWS
 from haloforge.export.job import RESULT_FILE
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.metadata import read_json_object
 from haloforge.trainer.sft_rows import parse_sft_row
 
 TASKS = 250

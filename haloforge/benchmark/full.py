@@ -15,7 +15,7 @@ from haloforge.benchmark.results import Result, read_result
 from haloforge.benchmark.steps import Steps
 from haloforge.config.idle import is_for_training
 from haloforge.core.ownership import has_mark, require_own_file
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.metadata import read_json_object
 from haloforge.run.folders.output import OutputFolder, resolve_config
 from haloforge.run.folders.run import RunFolder
 

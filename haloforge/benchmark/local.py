@@ -24,8 +24,9 @@ from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
 from haloforge.judge.tasks.prompts import name_function
-from haloforge.model.checkpoint import StartPoint, find_model, read_json_object, resolve_start_point
+from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.foreign_adapters import require_usable_adapter
+from haloforge.model.metadata import read_json_object
 from haloforge.model.project_form import apply_form, decide_form, set_form
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.progress.listeners import ProgressFile

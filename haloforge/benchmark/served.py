@@ -26,7 +26,7 @@ from haloforge.core.files import RowFile
 from haloforge.core.sealing import seal_secrets
 from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.judge.tasks.prompts import name_function
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.metadata import read_json_object
 from haloforge.model.server.address import find_key, parse_address
 from haloforge.model.server.client import MAX_LISTED_MODELS, Client, explain_stop
 from haloforge.model.server.quirks import LIMIT_NAMES

@@ -19,7 +19,7 @@ from haloforge.core.errors import EXIT_BAD_INPUT, EXIT_INTERRUPTED, EXIT_TERMINA
 from haloforge.core.files import write_text
 from haloforge.core.paths import format_path
 from haloforge.core.secrecy import hide_secrets
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.metadata import read_json_object
 from haloforge.processes.children import HALOFORGE, run_child
 from haloforge.progress.terminal import ERROR_FILE_VARIABLE, show
 

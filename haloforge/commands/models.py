@@ -12,7 +12,7 @@ from haloforge.config import SftConfig
 from haloforge.config.blocks import Method
 from haloforge.core.errors import EXIT_FAILURES, BadInput
 from haloforge.hardware.devices import GIB
-from haloforge.hardware.sizing import HardwareBudget, measure_hardware
+from haloforge.hardware.measuring import HardwareBudget, measure_hardware
 from haloforge.model.architectures import name_architecture
 from haloforge.model.hub import find_hub_id
 from haloforge.model.known import KnownModel, find_known_model, list_models, read_families

@@ -20,8 +20,9 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
 from haloforge.hardware.budgets import WANTED_SAMPLES, GpuPlan, NotEnoughMemory
 from haloforge.hardware.devices import GIB, RESERVE_BYTES, Gpu
+from haloforge.hardware.measuring import measure_hardware
 from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES, MemoryNeeds, PromptSizes
-from haloforge.hardware.sizing import ASSUMED_PROMPT_TOKENS, Sizing, apply_gpu_plan, measure_hardware
+from haloforge.hardware.sizing import ASSUMED_PROMPT_TOKENS, Sizing, apply_gpu_plan
 from haloforge.hardware.spreading import FreeResources, place_engines
 from haloforge.jobs import raft
 from haloforge.progress.terminal import exit_on_error, show
@@ -189,7 +190,8 @@ def _read_inputs(config: RaftConfig) -> tuple[str, int, PromptSizes]:
     """Return the base model's folder, the longest prompt's length in tokens, and the sizes of all prompts."""
     from haloforge.jobs.preparation.raft import prepare_run
     from haloforge.jobs.preparation.start import use_trained_prompt_format
-    from haloforge.model.checkpoint import find_model, read_adapter_config
+    from haloforge.model.checkpoint import find_model
+    from haloforge.model.metadata import read_adapter_config
 
     if config.start_point is None:
         raise BadInput("model missing: name it with --model or --checkpoint, or in the config")

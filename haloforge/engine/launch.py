@@ -19,7 +19,7 @@ from haloforge.hardware.devices import read_memory_bytes
 from haloforge.hardware.formats import BYTES_PER_WEIGHT
 from haloforge.hardware.packages import read_pins, require_kernel_compiler, require_libnuma
 from haloforge.model.architectures import SUPPORT, Support, name_architecture
-from haloforge.model.checkpoint import read_config
+from haloforge.model.metadata import read_config
 from haloforge.model.shape import read_model_shape
 from haloforge.processes.tuning import THREAD_WAITING, limit_pinned_cache
 

@@ -9,7 +9,7 @@ from haloforge.core.cpus import count_cpus
 from haloforge.engine.engine import VllmEngine
 from haloforge.engine.settings import EngineSettings
 from haloforge.hardware.formats import STRIX_HALO_ATTENTION, choose_engine_dtype
-from haloforge.hardware.sizing import measure_hardware
+from haloforge.hardware.measuring import measure_hardware
 
 
 def make_local_engine(settings: EngineSettings, in_float32: bool = False) -> VllmEngine:

@@ -10,7 +10,7 @@ from typing import Any, Literal
 from haloforge.config.blocks import Method
 from haloforge.core.errors import BadInput
 from haloforge.hardware.budgets import SleepMode
-from haloforge.model.checkpoint import read_adapter_config, read_text_config
+from haloforge.model.metadata import read_adapter_config, read_text_config
 from haloforge.model.shape import EXPERT_COUNT_KEYS, PROJECTIONS
 
 VLLM_RANKS = (1, 8, 16, 32, 64, 128, 256, 320, 512)

@@ -11,7 +11,7 @@ from haloforge.core.files import measure_free_disk
 from haloforge.export.chat_template import embed_prompt_settings
 from haloforge.export.source import ExportSource
 from haloforge.hardware.formats import BYTES_PER_WEIGHT
-from haloforge.model.checkpoint import count_parameters, read_config
+from haloforge.model.metadata import count_parameters, read_config
 from haloforge.model.prompt_format import record_prompt_format
 from haloforge.model.rendering import load_tokenizer
 from haloforge.run.reports.model_card import write_card

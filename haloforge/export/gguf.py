@@ -13,7 +13,7 @@ from typing import NamedTuple
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.export import llama_cpp
 from haloforge.export.programs import explain_failure, run_program
-from haloforge.model.checkpoint import read_config
+from haloforge.model.metadata import read_config
 
 log = logging.getLogger("haloforge")
 

@@ -14,8 +14,8 @@ from typing import Any
 from jinja2 import TemplateError
 
 from haloforge.export.tool_template import convert_tool_template, quote_for_go
-from haloforge.model.checkpoint import read_context_length
 from haloforge.model.infill import InfillFormat, find_infill_format, find_infill_tokens
+from haloforge.model.metadata import read_context_length
 from haloforge.model.rendering import find_stop_token_ids, load_tokenizer
 
 OLLAMA_CONTEXT = 16_384

@@ -9,7 +9,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import measure_free_disk
 from haloforge.export import gguf, judging
 from haloforge.hardware.devices import GIB
-from haloforge.hardware.sizing import measure_hardware
+from haloforge.hardware.measuring import measure_hardware
 from haloforge.model.shape import ModelShape, UnknownModelSize, read_model_shape
 
 DISK_BYTES_PER_WEIGHT = 6

@@ -17,7 +17,8 @@ from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.split import add_test_set
 from haloforge.jobs.preparation.tasks import read_all_tasks, read_tasks_for
 from haloforge.judge.tasks.prompts import name_function
-from haloforge.model.checkpoint import StartPoint, find_model, read_json_object, resolve_start_point
+from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
+from haloforge.model.metadata import read_json_object
 from haloforge.model.project_form import apply_form, decide_form
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.run.folders.output import CONFIG_FILE

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from haloforge.config.blocks import ADAPTER_METHODS, Method
 from haloforge.hardware.devices import GIB
-from haloforge.model.checkpoint import count_parameters
+from haloforge.model.metadata import count_parameters
 from haloforge.model.shape import StepKind, read_model_shape
 
 ENGINE_RUNTIME_BYTES = int(1.5 * GIB)

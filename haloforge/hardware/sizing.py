@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import logging
 import math
-import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
-from pathlib import Path
 from typing import Any
 
-from haloforge.config import RaftConfig, SftConfig
-from haloforge.config.blocks import ADAPTER_METHODS, Method
+from haloforge.config import RaftConfig
+from haloforge.config.blocks import ADAPTER_METHODS
 from haloforge.core.errors import BadInput
-from haloforge.hardware import builds, devices, formats, kernel_limit
+from haloforge.hardware import kernel_limit
 from haloforge.hardware.budgets import (
     MAX_ENGINE_GPU_SHARE,
     GpuPlan,
@@ -25,7 +23,7 @@ from haloforge.hardware.budgets import (
     plan_gpus,
 )
 from haloforge.hardware.devices import GIB, Gpu
-from haloforge.hardware.formats import BYTES_PER_WEIGHT, Device
+from haloforge.hardware.formats import BYTES_PER_WEIGHT
 from haloforge.hardware.needs import (
     STEP_TOKENS,
     TRAINER_RUNTIME_BYTES,
@@ -34,8 +32,8 @@ from haloforge.hardware.needs import (
     PromptSizes,
     estimate_memory_needs,
 )
-from haloforge.model.checkpoint import read_context_length
-from haloforge.model.shape import UnknownModelSize, read_model_shape
+from haloforge.model.metadata import read_context_length
+from haloforge.model.shape import read_model_shape
 
 log = logging.getLogger("haloforge")
 
@@ -47,50 +45,6 @@ MIN_ANSWER_TOKENS = 128
 """No suggestion lowers `generation.max_new_tokens` below this, because such short answers are of no use."""
 ASSUMED_PROMPT_TOKENS = 512
 """The length that is assumed for the longest prompt if no prompts are given."""
-
-
-@dataclass(frozen=True)
-class HardwareBudget:
-    """The memory that a machine has for models."""
-
-    gpus: Sequence[Gpu]
-    """The GPUs that a run can use."""
-    device: Device
-    ram: int
-    """Free RAM in bytes."""
-    total_ram: int | None = None
-    """Total RAM in bytes; None for another machine, where it is unknown."""
-
-    def size_run(
-        self, config: RaftConfig, model_dir: str, prompt_tokens: int, prompts: PromptSizes = UNKNOWN_PROMPTS
-    ) -> Sizing:
-        """Size a run on this machine alone, in the number formats of its device."""
-        config = formats.apply_device_formats(config, self.device, self.device)
-        return Sizing(config, model_dir, prompt_tokens, self.gpus, ram=self.total_ram, prompts=prompts)
-
-
-def measure_hardware(gpus: Sequence[Gpu] | None = None, mode: str = "auto") -> HardwareBudget:
-    """Return the budget of this machine, or of one with these GPUs. `mode` is the placement mode."""
-    ram = devices.read_memory_bytes(Path("/"), "MemAvailable")
-    if gpus is not None:
-        return HardwareBudget(gpus, Device(gpu=True, bf16=True), ram)
-
-    all_gpus = devices.detect_all_gpus() if mode != "cpu" else ()
-    target = builds.read_torch_target()
-    usable = devices.select_usable_gpus(all_gpus, target)
-    unusable = [gpu.name for gpu in all_gpus if gpu not in usable]
-    if target is None and unusable:
-        log.info(
-            "no torch is installed yet, so these figures are for %s alone, not for %s",
-            ", ".join(gpu.name for gpu in usable),
-            ", ".join(unusable),
-        )
-    if usable and not builds.can_use_gpus(mode, "this machine", builds.read_package_builds()):
-        usable = ()
-
-    device = formats.detect_device(bool(usable))
-    total_ram = devices.read_memory_bytes(Path("/"), "MemTotal")
-    return HardwareBudget(usable, device, ram, total_ram)
 
 
 def compute_sequence_limit(config: RaftConfig, model_dir: str, longest_prompt: int) -> int:
@@ -373,68 +327,6 @@ def explain_missing_ram(needed: int, ram: int, who: str) -> str | None:
     if needed <= ram:
         return None
     return f"the weights alone need {needed / GIB:.1f} GiB in {who}, but this machine has {ram / GIB:.1f} GiB of RAM"
-
-
-def require_trainer_memory(config: SftConfig, model_dir: str, gpu: Gpu | None, ram: int | None) -> None:
-    """Raise NotEnoughMemory, naming the methods that would fit, if SFT does not fit. The model is not loaded.
-
-    A model whose sizes are not known is left to the trainer.
-
-    Args:
-        gpu: the trainer's GPU, or None if it trains on a CPU.
-        ram: the total RAM of the trainer's node.
-    """
-
-    def estimate(changes: Mapping[str, Any]) -> MemoryNeeds:
-        changed = config.with_values(changes)
-        return estimate_memory_needs(
-            model_dir,
-            engine_bytes_per_weight=2,
-            trainer_bytes_per_weight=2 if config.hardware.bf16 else 4,
-            max_model_len=config.data.max_seq_length,
-            batch_size=1,
-            lora_r=config.lora.r,
-            checkpointing=True,
-            trains_on_gpu=gpu is not None,
-            dropout=config.lora.dropout,
-            method=changed.method,
-            bits=changed.qlora.bits,
-            shards=changed.training.ranks if changed.training.shard else 1,
-        )
-
-    def describe_shortage(method: Method) -> str | None:
-        """Describe the memory that this method lacks, or return None if it fits."""
-        needs = estimate({"method": method, "training.shard": config.training.shard and method == "lora"})
-        if gpu and needs.trainer > gpu.total_bytes:
-            return (
-                f"method {method} needs {needs.trainer / GIB:.1f} GiB for this model, but {gpu.name} has "
-                f"{gpu.total_bytes / GIB:.1f}"
-            )
-        weights = config.training.ranks * (needs.base + needs.adapter)
-        return explain_missing_ram(weights, ram, f"method {method}") if not gpu and ram else None
-
-    try:
-        shortage = describe_shortage(config.method)
-    except UnknownModelSize:
-        return
-    if shortage:
-        fitting_methods = [method for method in ADAPTER_METHODS if not describe_shortage(method)]
-        remedy = f"it fits with method {' or '.join(fitting_methods)}" if fitting_methods else "use a smaller model"
-        if gpu and "lora" not in fitting_methods:
-            remedy += f". {describe_smaller_trainers(lambda changes: estimate(changes).trainer, gpu.total_bytes)}"
-
-        raised = kernel_limit.raise_limit(gpu, ram) if gpu else None
-        if raised and estimate({}).trainer <= raised.total_bytes:
-            remedy = f"it fits as it is once {kernel_limit.describe_raising(raised)}. With the present limit, {remedy}"
-        raise NotEnoughMemory(f"{shortage}; {remedy}")
-
-
-def measure_alone(config: RaftConfig | SftConfig) -> HardwareBudget | None:
-    """Measure this machine, or return None if the config names a cluster or nodes: the run is then checked there."""
-    placement = config.placement
-    nodes = [placement.trainer_node, getattr(placement, "generator_node", None)]  # an SFT config has no generator_node
-    named = (config.cluster.address, os.environ.get("RAY_ADDRESS"), *nodes)
-    return None if any(named) else measure_hardware(mode=placement.mode)
 
 
 def _format_setting(key: str, value: Any) -> str:

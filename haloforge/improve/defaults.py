@@ -8,8 +8,8 @@ from typing import Any
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.data.mining.kinds import KIND_NAMES
+from haloforge.hardware.measuring import measure_hardware
 from haloforge.hardware.packages import require_kernel_compiler
-from haloforge.hardware.sizing import measure_hardware
 from haloforge.model.checkpoint import find_model, resolve_start_point
 from haloforge.model.known import list_models
 from haloforge.model.project_form import decide_form

@@ -40,7 +40,8 @@ from haloforge.improve.ordinary import OrdinaryCode
 from haloforge.improve.tasks import TaskMaker
 from haloforge.improve.teacher import ask_teacher
 from haloforge.judge.tasks.prompts import add_solution, read_prompts
-from haloforge.model.checkpoint import find_model, read_json_object, resolve_start_point
+from haloforge.model.checkpoint import find_model, resolve_start_point
+from haloforge.model.metadata import read_json_object
 from haloforge.page.serving import serve_page
 from haloforge.processes.engine_link import offer_engine_server, stop_engine_server
 from haloforge.progress.listeners import format_duration

@@ -14,7 +14,7 @@ from haloforge.export.gguf import SMALLEST
 from haloforge.export.job import RESULT_FILE
 from haloforge.improve.folder import EXPORT_STEP, REQUEST_FILE, TABLES_KEY, VALUES_KEY, ImproveFolder, Measurement
 from haloforge.improve.harm import Choice
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.metadata import read_json_object
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.report import describe_references
 from haloforge.run.rollout.significance import CHANCE_LEVEL

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from haloforge.core import errors
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.metadata import read_json_object
 from haloforge.processes.children import run_child
 from haloforge.progress.listeners import LOG_FILE, PROGRESS_FILE, RESTART_NOTICE, format_duration, log_to_file
 from haloforge.progress.stages import ProgressListener, Stage

@@ -22,7 +22,7 @@ from haloforge.core.files import stop_on_disk_error
 from haloforge.core.launch import format_command, read_launch
 from haloforge.hardware import devices, formats
 from haloforge.hardware.formats import Device
-from haloforge.hardware.sizing import require_trainer_memory
+from haloforge.hardware.sft_sizing import require_trainer_memory
 from haloforge.jobs.preparation.memory import require_sft_memory
 from haloforge.jobs.preparation.sft import PreparedSft, prepare_sft
 from haloforge.jobs.ray_session import start_job

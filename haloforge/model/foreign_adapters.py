@@ -5,14 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
-from haloforge.model.checkpoint import (
-    TOKEN_LAYERS,
-    StartPoint,
-    read_adapter_config,
-    read_json_object,
-    read_tensor_shapes,
-    read_text_config,
-)
+from haloforge.model.checkpoint import TOKEN_LAYERS, StartPoint
+from haloforge.model.metadata import read_adapter_config, read_json_object, read_tensor_shapes, read_text_config
 
 NOT_SERVED_SETTINGS = (
     "modules_to_save",

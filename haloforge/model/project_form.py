@@ -12,7 +12,8 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import write_text
 from haloforge.core.records import ProjectForm, Task
-from haloforge.model.checkpoint import StartPoint, read_json_object
+from haloforge.model.checkpoint import StartPoint
+from haloforge.model.metadata import read_json_object
 
 RECORD_FILE = "project_form.json"
 

@@ -20,7 +20,8 @@ from haloforge.config.former_keys import rename_former_keys
 from haloforge.core.errors import BadInput
 from haloforge.core.files import write_text
 from haloforge.core.sealing import seal_secrets, unseal_secrets
-from haloforge.model.checkpoint import StartPoint, read_json_object
+from haloforge.model.checkpoint import StartPoint
+from haloforge.model.metadata import read_json_object
 from haloforge.model.project_form import ConfigT, record_form
 
 log = logging.getLogger("haloforge")

@@ -32,8 +32,8 @@ from haloforge.core.errors import BadInput
 from haloforge.core.gaps import find_gap
 from haloforge.core.records import Form, Task, Turn
 from haloforge.judge.tasks.messages import format_messages
-from haloforge.model.checkpoint import read_config, read_json_object
 from haloforge.model.infill import find_infill_format, find_infill_tokens, list_middle_ends
+from haloforge.model.metadata import read_config, read_json_object
 
 if TYPE_CHECKING:
     from transformers import PreTrainedTokenizerBase

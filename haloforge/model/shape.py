@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from haloforge.core.errors import BadInput
-from haloforge.model.checkpoint import read_text_config
+from haloforge.model.metadata import read_text_config
 
 PROJECTIONS = ("q_proj", "k_proj", "v_proj", "o_proj", "gate_proj", "up_proj", "down_proj")
 """The short names of the linear layers in models like Llama and Qwen."""

@@ -18,7 +18,7 @@ from typing import Any
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.records import ImageFile, Seen, Task
 from haloforge.judge.tasks.image_files import open_image, read_image_size
-from haloforge.model.checkpoint import read_config
+from haloforge.model.metadata import read_config
 
 MODELS_WITHOUT_TORCHVISION = {"idefics3", "smolvlm", "paligemma", "blip-2", "phi3_v", "molmo", "ovis", "keye"}
 """The model types that vLLM can serve without torchvision."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from haloforge.model.checkpoint import list_weight_files, read_json_object
+from haloforge.model.metadata import list_weight_files, read_json_object
 
 if TYPE_CHECKING:
     from torch import Tensor

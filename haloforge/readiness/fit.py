@@ -12,7 +12,8 @@ from haloforge.engine.settings import serves_adapters
 from haloforge.hardware.budgets import WANTED_SAMPLES
 from haloforge.hardware.devices import GIB, Gpu
 from haloforge.hardware.formats import Device
-from haloforge.hardware.sizing import ASSUMED_PROMPT_TOKENS, HardwareBudget, Sizing
+from haloforge.hardware.measuring import HardwareBudget
+from haloforge.hardware.sizing import ASSUMED_PROMPT_TOKENS, Sizing
 from haloforge.model.known import KnownModel
 
 LARGEST_GPU = Gpu("the largest GPU", "", 288 * GIB, 288 * GIB)

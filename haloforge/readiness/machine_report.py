@@ -20,7 +20,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.files import write_text
-from haloforge.hardware.sizing import measure_hardware
+from haloforge.hardware.measuring import measure_hardware
 from haloforge.judge import sandbox
 from haloforge.processes import leash
 from haloforge.progress.terminal import show

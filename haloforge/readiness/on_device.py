@@ -23,7 +23,7 @@ from haloforge.core.records import SampleRequest, Task, TrainingExample
 from haloforge.engine.settings import EngineSettings
 from haloforge.engine.sync_check import check_tensors, rms_difference
 from haloforge.hardware import builds, devices, formats
-from haloforge.model.checkpoint import read_adapter_shape
+from haloforge.model.metadata import read_adapter_shape
 from haloforge.processes import leash
 from haloforge.readiness.machine import Machine
 from haloforge.readiness.selftest_steps import ensure_untrained_model

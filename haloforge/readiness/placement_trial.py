@@ -17,8 +17,9 @@ from typing import Any
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.hardware.devices import GIB
+from haloforge.hardware.measuring import measure_hardware
 from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES
-from haloforge.hardware.sizing import REQUESTS_ON_GPU, Sizing, measure_hardware
+from haloforge.hardware.sizing import REQUESTS_ON_GPU, Sizing
 from haloforge.readiness import selftest_steps
 from haloforge.readiness.selftest import FULL_STEPS, StepFailed, Steps
 

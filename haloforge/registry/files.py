@@ -13,17 +13,11 @@ from pathlib import Path
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.engine.vllm_internals import can_serve_adapters
 from haloforge.hardware.devices import GIB
-from haloforge.hardware.sizing import HardwareBudget, measure_hardware
+from haloforge.hardware.measuring import HardwareBudget, measure_hardware
 from haloforge.model import hub
-from haloforge.model.checkpoint import (
-    count_parameters,
-    find_faulty_weights,
-    find_model,
-    read_config,
-    read_text_config,
-    require_model,
-)
+from haloforge.model.checkpoint import find_model, require_model
 from haloforge.model.known import KnownModel, find_known_model
+from haloforge.model.metadata import count_parameters, find_faulty_weights, read_config, read_text_config
 from haloforge.model.rendering import load_tokenizer
 from haloforge.readiness import Check, make_check
 from haloforge.readiness.fit import assess_model, explain_unusable

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from haloforge.core.errors import BadInput, MissingTool, RunStopped
-from haloforge.model.checkpoint import read_text_config
+from haloforge.model.metadata import read_text_config
 from haloforge.trainer.settings import TrainerSettings
 
 if TYPE_CHECKING:

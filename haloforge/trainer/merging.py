@@ -18,15 +18,10 @@ from typing import TYPE_CHECKING, Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import make_folder
-from haloforge.model.checkpoint import (
-    TOKEN_LAYERS,
-    read_adapter_config,
-    read_config,
-    read_json_object,
-    read_tensor_shapes,
-)
+from haloforge.model.checkpoint import TOKEN_LAYERS
 from haloforge.model.foreign_adapters import count_token_rows
 from haloforge.model.lazy_weights import LazyWeights, build_on_meta_device, make_placeholder
+from haloforge.model.metadata import read_adapter_config, read_config, read_json_object, read_tensor_shapes
 from haloforge.model.rendering import find_stop_token_ids, load_tokenizer
 from haloforge.model.weight_files import WeightFiles, change_config
 

@@ -7,7 +7,7 @@ import shutil
 from pathlib import Path
 
 from haloforge.core.files import make_folder
-from haloforge.model.checkpoint import read_adapter_config
+from haloforge.model.metadata import read_adapter_config
 from haloforge.trainer.model_trainer import TRAINING_STATE
 
 

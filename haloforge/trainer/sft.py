@@ -18,7 +18,8 @@ from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_disk_error
 from haloforge.core.records import TrainingExample
-from haloforge.model.checkpoint import StartPoint, read_context_length
+from haloforge.model.checkpoint import StartPoint
+from haloforge.model.metadata import read_context_length
 from haloforge.model.rendering import load_tokenizer, render_example, render_text
 from haloforge.trainer.checkpoints import CheckpointState, read_eval_history
 from haloforge.trainer.memory import TrainingOutOfMemory

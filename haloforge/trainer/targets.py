@@ -16,15 +16,9 @@ from typing import TypeVar
 
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
-from haloforge.model.checkpoint import (
-    TOKEN_LAYERS,
-    StartPoint,
-    read_adapter_config,
-    read_config,
-    read_text_config,
-    read_weight_shapes,
-)
+from haloforge.model.checkpoint import TOKEN_LAYERS, StartPoint
 from haloforge.model.lazy_weights import build_on_meta_device
+from haloforge.model.metadata import read_adapter_config, read_config, read_text_config, read_weight_shapes
 from haloforge.model.shape import PROJECTIONS
 
 log = logging.getLogger("haloforge")

@@ -295,7 +295,8 @@ def test_the_checks_of_a_run_need_no_torch_and_the_weights_come_when_the_base_is
     code = (
         "import sys; from pathlib import Path; from haloforge.demo.build import LanguageDemo, Recipe\n"
         "practice = LanguageDemo(Path(sys.argv[1]), Recipe(steps=100, batch_size=4)); practice.write_data()\n"
-        "from haloforge.model.checkpoint import is_model, read_context_length\n"
+        "from haloforge.model.checkpoint import is_model\n"
+        "from haloforge.model.metadata import read_context_length\n"
         "from haloforge.model.rendering import load_tokenizer\n"
         "random = practice.folder / 'random'\n"
         "print(read_context_length(random), len(load_tokenizer(random)), is_model(random), 'torch' in sys.modules)\n"

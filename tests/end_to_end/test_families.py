@@ -25,8 +25,8 @@ from haloforge.export import job, judging, llama_cpp
 from haloforge.export.source import find_source
 from haloforge.hardware.packages import read_pins
 from haloforge.model.architectures import SUPPORT, name_architecture
-from haloforge.model.checkpoint import read_json_object
 from haloforge.model.known import list_models
+from haloforge.model.metadata import read_json_object
 from haloforge.model.rendering import find_stop_token_ids, load_tokenizer, render_example, render_prompt
 from haloforge.model.weight_files import WeightFiles
 from haloforge.trainer import prefix_tree

@@ -5,7 +5,7 @@ import pytest
 from haloforge.engine import local
 from haloforge.engine.settings import EngineSettings
 from haloforge.hardware.formats import Device
-from haloforge.hardware.sizing import HardwareBudget
+from haloforge.hardware.measuring import HardwareBudget
 
 HALO = Device(gpu=True, bf16=True, is_strix_halo=True, variables={"MIOPEN_FIND_MODE": "FAST"})
 

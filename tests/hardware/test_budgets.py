@@ -17,8 +17,9 @@ from haloforge.hardware import builds
 from haloforge.hardware.budgets import NotEnoughMemory, count_usable_bytes, plan_gpus
 from haloforge.hardware.devices import GIB, Gpu
 from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES, MemoryNeeds, estimate_memory_needs
-from haloforge.hardware.sizing import Sizing, compute_sequence_limit, require_trainer_memory
-from haloforge.model.checkpoint import count_parameters
+from haloforge.hardware.sft_sizing import require_trainer_memory
+from haloforge.hardware.sizing import Sizing, compute_sequence_limit
+from haloforge.model.metadata import count_parameters
 from haloforge.model.shape import read_model_shape
 
 SMALL = MemoryNeeds(

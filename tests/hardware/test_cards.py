@@ -14,8 +14,10 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.hardware.budgets import NotEnoughMemory
 from haloforge.hardware.devices import GIB
 from haloforge.hardware.formats import Device, apply_device_formats
+from haloforge.hardware.measuring import HardwareBudget
 from haloforge.hardware.needs import PromptSizes
-from haloforge.hardware.sizing import HardwareBudget, Sizing, require_trainer_memory
+from haloforge.hardware.sft_sizing import require_trainer_memory
+from haloforge.hardware.sizing import Sizing
 from haloforge.model.known import find_known_model
 from haloforge.readiness.fit import recommend_models
 from tests.support.cards import CARDS, PROMPT, SAMPLE, describe_device, list_family, plan_run

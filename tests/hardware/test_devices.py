@@ -10,7 +10,7 @@ from haloforge.config import RaftConfig
 from haloforge.hardware import builds, devices
 from haloforge.hardware.devices import GIB, NO_GPU_ENVIRONMENT, RESERVE_BYTES, detect_amd_gpus, detect_gpus
 from haloforge.hardware.formats import apply_device_formats, detect_device, gpu_has_bf16, list_slow_quantisation
-from haloforge.hardware.sizing import measure_hardware
+from haloforge.hardware.measuring import measure_hardware
 from haloforge.readiness import on_device
 from tests.support import recorded_machines as recorded
 

@@ -11,7 +11,8 @@ from haloforge.hardware.budgets import NotEnoughMemory
 from haloforge.hardware.devices import GIB, detect_amd_gpus, read_meminfo
 from haloforge.hardware.formats import Device
 from haloforge.hardware.kernel_limit import raise_limit
-from haloforge.hardware.sizing import HardwareBudget, require_trainer_memory
+from haloforge.hardware.measuring import HardwareBudget
+from haloforge.hardware.sft_sizing import require_trainer_memory
 from haloforge.model.known import find_known_model
 from tests.support import recorded_machines as recorded
 from tests.support.cards import PROMPT

@@ -14,15 +14,13 @@ import pytest
 from haloforge.core.errors import BadInput
 from haloforge.model.checkpoint import (
     StartPoint,
-    count_parameters,
     find_model,
     is_complete_adapter,
     is_model,
-    read_context_length,
-    read_tensor_shapes,
     require_model,
     resolve_start_point,
 )
+from haloforge.model.metadata import count_parameters, read_context_length, read_tensor_shapes
 from haloforge.model.shape import read_model_shape
 from tests.support.hub import hub
 from tests.support.tiny_models import build_tokenizer

@@ -9,8 +9,9 @@ import pytest
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.jobs.preparation.start import require_method
-from haloforge.model.checkpoint import read_adapter_shape, resolve_start_point
+from haloforge.model.checkpoint import resolve_start_point
 from haloforge.model.foreign_adapters import require_usable_adapter
+from haloforge.model.metadata import read_adapter_shape
 from haloforge.model.rendering import load_tokenizer
 from haloforge.trainer.merging import merge_adapter
 from tests.support.tiny_models import build_model

@@ -19,7 +19,8 @@ from haloforge.config.blocks import Method
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.hardware.devices import GIB, Gpu
 from haloforge.hardware.formats import Device, apply_device_formats
-from haloforge.hardware.sizing import ASSUMED_PROMPT_TOKENS, HardwareBudget, Sizing, measure_hardware
+from haloforge.hardware.measuring import HardwareBudget, measure_hardware
+from haloforge.hardware.sizing import ASSUMED_PROMPT_TOKENS, Sizing
 from haloforge.model.architectures import SUPPORT, name_architecture
 from haloforge.model.hub import require_login, upload
 from haloforge.model.known import COMMERCIAL_USE, find_known_model, list_models, read_families

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from haloforge.hardware.devices import GIB
-from haloforge.hardware.sizing import HardwareBudget
+from haloforge.hardware.measuring import HardwareBudget
 from haloforge.model.known import read_families
 from haloforge.readiness.fit import recommend_models
 from tests.rehearsals.platforms import pose_as

@@ -10,7 +10,8 @@ from haloforge.core.records import SampleRequest, Task, Turn
 from haloforge.engine.local import make_local_engine
 from haloforge.engine.settings import EngineSettings
 from haloforge.hardware.packages import require_packages
-from haloforge.model.checkpoint import find_model, read_context_length, resolve_start_point
+from haloforge.model.checkpoint import find_model, resolve_start_point
+from haloforge.model.metadata import read_context_length
 from haloforge.model.server.replies import CUT_OFF, EMPTY, TOO_LONG, Reply
 
 CONTEXT_TOKENS = 4096

@@ -13,7 +13,7 @@ from haloforge.hardware.needs import PromptSizes
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.start import find_start
-from haloforge.model.checkpoint import read_context_length
+from haloforge.model.metadata import read_context_length
 from haloforge.model.vision import ImageTokenCounter, count_max_images, require_vision_model
 
 log = logging.getLogger("haloforge")

@@ -11,8 +11,9 @@ from pathlib import Path
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.hardware import devices, formats
 from haloforge.hardware.budgets import NotEnoughMemory
+from haloforge.hardware.measuring import measure_alone
 from haloforge.hardware.packages import require_kernel_compiler
-from haloforge.hardware.sizing import measure_alone, require_trainer_memory
+from haloforge.hardware.sft_sizing import require_trainer_memory
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.model.shape import UnknownModelSize
 from haloforge.processes import engine_link

@@ -18,7 +18,8 @@ from haloforge.hardware.packages import require_packages
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.replay import mix_in_replay
 from haloforge.jobs.preparation.start import require_method, warn_of_limits
-from haloforge.model.checkpoint import StartPoint, find_model, read_context_length, resolve_start_point
+from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
+from haloforge.model.metadata import read_context_length
 from haloforge.model.project_form import decide_form
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.model.rendering import load_tokenizer, render_example, warn_of_unused_variables

@@ -11,17 +11,9 @@ from haloforge.core.errors import BadInput
 from haloforge.demo.folder import DemoFolder
 from haloforge.engine.settings import round_up_rank, serves_adapters
 from haloforge.model.architectures import SUPPORT, name_architecture
-from haloforge.model.checkpoint import (
-    TOKEN_LAYERS,
-    StartPoint,
-    find_model,
-    read_adapter_config,
-    read_adapter_shape,
-    read_config,
-    read_text_config,
-    resolve_start_point,
-)
+from haloforge.model.checkpoint import TOKEN_LAYERS, StartPoint, find_model, resolve_start_point
 from haloforge.model.foreign_adapters import require_usable_adapter
+from haloforge.model.metadata import read_adapter_config, read_adapter_shape, read_config, read_text_config
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.model.shape import read_model_shape
 from haloforge.trainer.loading import require_bitsandbytes

@@ -13,7 +13,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from haloforge.core.records import NO_CODE, UNDECIDED, SampleRequest, Task, VerifiedSample
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.metadata import read_json_object
 from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import FORECAST_FILES
 from haloforge.run.loop.protocols import Trainer

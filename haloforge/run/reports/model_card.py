@@ -10,7 +10,7 @@ from haloforge.core.files import write_text
 from haloforge.core.launch import format_command
 from haloforge.engine.settings import VLLM_RANKS
 from haloforge.model import hub
-from haloforge.model.checkpoint import read_adapter_config
+from haloforge.model.metadata import read_adapter_config
 from haloforge.run.folders.statistics import Checkpoint, Statistics, get_best, has_reward_function
 from haloforge.run.reports.report import describe_references, format_test_rates, name_best
 from haloforge.run.reports.tables import markdown

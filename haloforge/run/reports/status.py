@@ -12,7 +12,7 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import find_lock_holder, read_whole_lines
 from haloforge.core.launch import Launch
-from haloforge.model.checkpoint import read_json_object
+from haloforge.model.metadata import read_json_object
 from haloforge.progress.listeners import LOG_FILE, PROGRESS_FILE, format_counts, format_duration, format_title
 from haloforge.run.folders.layouts import LOCK_FILE
 from haloforge.run.folders.output import CONFIG_FILE

@@ -18,7 +18,7 @@ from haloforge.core.ownership import has_mark, require_own_file
 from haloforge.core.secrecy import hide_secrets
 from haloforge.page.curves import compute_interval
 from haloforge.page.document import STATIC
-from haloforge.run.reports.report import format_share
+from haloforge.run.reports.tables import format_share
 
 SHOWN_TASKS = 200
 """How many of the tasks with differing outcomes are shown with their prompts and answers."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.texts import read_text
-from haloforge.run.reports.report import format_share
+from haloforge.run.reports.tables import format_share
 
 if TYPE_CHECKING:
     from rich.table import Table

@@ -9,7 +9,7 @@ import typer
 from haloforge.commands.options import AsJson, show_json
 from haloforge.progress.terminal import exit_on_error, show
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.reports import report, tables
+from haloforge.run.reports import report
 from haloforge.run.reports.status import find_run_folder, read_status
 
 
@@ -38,4 +38,4 @@ def show_status(
             from haloforge.jobs.ending import format_ending
 
             *ending, _ = format_ending(RunFolder.read(status.folder), status.launch, status.state)
-            show(*tables.format_details(status.statistics), "", *ending)
+            show(*report.format_details(status.statistics), "", *ending)

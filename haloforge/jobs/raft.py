@@ -26,7 +26,7 @@ from haloforge.progress.terminal import render, show
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders import output as output_folder
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.reports import report, tables
+from haloforge.run.reports import report
 from haloforge.run.reports.overview import PinnedLine, format_rates
 
 if TYPE_CHECKING:
@@ -112,7 +112,7 @@ def run_job(
             sheet.carry_over(folder.statistics["run"].get("seconds", {}))
             run_with_restarts(attempt, folder.path)
             folder.save_seconds(sheet)
-            log.debug("the run's figures:\n%s", render(*tables.format_details(folder.statistics)))
+            log.debug("the run's figures:\n%s", render(*report.format_details(folder.statistics)))
 
     if forecast_s is None:
         _show_result(folder, prepared.control_of)

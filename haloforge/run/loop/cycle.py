@@ -44,7 +44,7 @@ from haloforge.run.loop.training_prompts import TrainingPrompts, format_sample_i
 from haloforge.run.loop.update_planning import Update
 from haloforge.run.objectives import Selection
 from haloforge.run.reports import skip_reasons
-from haloforge.run.reports.report import format_share
+from haloforge.run.reports.tables import format_share
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.rows import RolloutRows
 from haloforge.run.rollout.sampling import Rollout

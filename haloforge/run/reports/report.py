@@ -12,19 +12,85 @@ from haloforge.run.folders.statistics import (
     find_test_figures,
     get_best,
     get_whole_figures,
+    has_reward_function,
     is_dropped,
 )
 from haloforge.run.reports import skip_reasons
+from haloforge.run.reports.tables import (
+    build_checkpoint_tables,
+    build_cycle_tables,
+    build_time_table,
+    format_share,
+    has_pass_at_1,
+    has_validated_within_cycle,
+    list_set_names,
+)
+from haloforge.run.reports.tables import markdown as markdown  # released docs import it from here
 
 STATUS_TITLES = {"drawn": "generated"}
 """Display titles for the fields of an actor's status, where they differ from the JSON key."""
 
 
-def markdown(statistics: Statistics, only_held_out: bool = False) -> str:
-    """Call `tables.markdown`, which released docs import from this module."""
-    from haloforge.run.reports import tables  # late, because it imports this module
+def format_details(statistics: Statistics) -> list[Any]:
+    """List the tables of times and figures, and the lines that explain them."""
+    tables = build_cycle_tables(statistics)
+    tables += build_checkpoint_tables(statistics)
+    seconds = statistics["run"].get("seconds")
+    if tables and seconds:
+        tables.insert(0, build_time_table(seconds))
+    lines: list[Any] = [line for table in tables for line in (table, "")]
+    return [
+        *lines,
+        *list_notes(statistics),
+        *explain_left_out(statistics),
+        *estimate_next_machine(statistics["cycles"]),
+    ]
 
-    return tables.markdown(statistics, only_held_out)
+
+def list_notes(statistics: Statistics) -> list[str]:
+    """List the lines under the tables: further figures of the starting model, and what the columns mean."""
+    lines = []
+    for name in list_set_names(statistics):
+        figures = statistics["cycles"][0].get("eval", {}).get(name, {})
+        other_temperatures = ", ".join(
+            f"T = {temperature}: {format_share(rate)}" for temperature, rate in figures.get("temperatures", {}).items()
+        )
+        few_shot_rate = figures.get("greedy_with_help")
+        if few_shot_rate is not None:
+            lines.append(f"starting model on {name} with few-shot context: {format_share(few_shot_rate)} greedy")
+        if other_temperatures:
+            lines.append(
+                f"starting model on {name} ({figures['prompts']} prompts) at other temperatures: {other_temperatures}"
+            )
+
+    if has_reward_function(statistics):
+        lines.append("figures are mean rewards; kept: samples that were trained on")
+    elif len(statistics["cycles"]) > 1:
+        lines.append("always/some/never: prompts that all, some or none of their samples solve")
+        lines.append("kept: samples that were trained on; distinct: different correct programs among a cycle's samples")
+
+    for entry in statistics["cycles"]:
+        missing = entry.get("eval_unfinished")
+        if missing is not None:
+            lines.append(f"cycle {entry['cycle']}'s figures lack {missing} held-out prompts, because the deadline came")
+    if has_validated_within_cycle(statistics):
+        lines.append("gain: paired gain over the starting model on the validation set, with its 95% interval")
+
+    best = get_best(statistics)
+    rates = format_test_rates(statistics, best) if best.update else ""
+    if rates:
+        lines.append(f"the selected model, {best.moment}, greedy: {rates}")
+    for rollback in statistics["rollbacks"]:
+        target = Checkpoint(rollback["to_cycle"], rollback["to_update"])
+        lines.append(
+            f"in update {rollback['update']} of cycle {rollback['cycle']} the run rolled back to the model "
+            f"{target.moment}: {rollback['reason']}"
+        )
+
+    if list_set_names(statistics):
+        sampled = "; pass@1 is at T = 1.0" if has_pass_at_1(statistics) and not has_reward_function(statistics) else ""
+        lines.append(f"± is half of a 95% interval over the held-out prompts{sampled}")
+    return lines
 
 
 def format_test_rates(statistics: Statistics, checkpoint: Checkpoint) -> str:
@@ -148,10 +214,3 @@ def _figure(value: Any) -> str:
     if isinstance(value, list):
         return " ".join(map(_figure, value))
     return f"{value:.4g}" if isinstance(value, float) else str(value)
-
-
-def format_share(value: float | None, half: float | None = None) -> str:
-    """Format a figure with half of its interval."""
-    if value is None:
-        return "–"
-    return f"{value:.3f}" if half is None else f"{value:.3f} ±{half:.3f}"

@@ -1,14 +1,13 @@
-"""A run's metrics as tables with notes, for `haloforge status`, the log and the model card."""
+"""A run's metrics as tables, for `haloforge status`, the log and the model card."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Literal
 
 from haloforge.progress.time_sheet import WALL_CLOCK, Part
 from haloforge.run.folders.statistics import (
     REWARD,
-    Checkpoint,
     CycleEntry,
     Statistics,
     get_best,
@@ -16,7 +15,6 @@ from haloforge.run.folders.statistics import (
     get_split,
     has_reward_function,
 )
-from haloforge.run.reports.report import estimate_next_machine, explain_left_out, format_share, format_test_rates
 from haloforge.run.rollout.significance import Z_95
 
 if TYPE_CHECKING:
@@ -64,7 +62,7 @@ def build_cycle_tables(statistics: Statistics) -> list[Table]:
 
 def build_checkpoint_tables(statistics: Statistics) -> list[Table]:
     """Build the table of validated checkpoints. It is omitted if all are ends of cycles, which have their own."""
-    if not _has_validated_within_cycle(statistics):
+    if not has_validated_within_cycle(statistics):
         return []
 
     entries = [entry for entry in statistics["checkpoints"] if "validation" in entry]
@@ -79,7 +77,7 @@ def build_checkpoint_tables(statistics: Statistics) -> list[Table]:
     return [_build_table(rows)]
 
 
-def _has_validated_within_cycle(statistics: Statistics) -> bool:
+def has_validated_within_cycle(statistics: Statistics) -> bool:
     return any(entry["update"] and "validation" in entry for entry in statistics["checkpoints"])
 
 
@@ -141,7 +139,7 @@ def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
     if is_separate_set and any("validation" in entry for entry in statistics["cycles"]):
         yield {"validation": [format_share(entry.get("validation")) for entry in statistics["cycles"]]}
 
-    for name in _sets(statistics):
+    for name in list_set_names(statistics):
         figures = [entry.get("eval", {}).get(name, {}) for entry in statistics["cycles"]]
         columns = {
             f"{name} greedy": [
@@ -150,7 +148,7 @@ def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
         }
         if any("greedy_lenient" in set_figures for set_figures in figures):
             columns[f"{name} lenient"] = [format_share(set_figures.get("greedy_lenient")) for set_figures in figures]
-        if _has_pass_at_1(statistics):
+        if has_pass_at_1(statistics):
             title = f"{name} at T = 1" if has_reward_function(statistics) else f"{name} pass@1"
             columns[title] = [
                 format_share(set_figures.get("pass_at_1"), set_figures.get("pass_at_1_ci")) for set_figures in figures
@@ -188,74 +186,19 @@ def _measure_width(table: Table) -> int:
     return Console(width=2 * TABLE_WIDTH).measure(table).maximum
 
 
-def list_notes(statistics: Statistics) -> list[str]:
-    """List the lines under the tables: further figures of the starting model, and what the columns mean."""
-    lines = []
-    for name in _sets(statistics):
-        figures = statistics["cycles"][0].get("eval", {}).get(name, {})
-        other_temperatures = ", ".join(
-            f"T = {temperature}: {format_share(rate)}" for temperature, rate in figures.get("temperatures", {}).items()
-        )
-        few_shot_rate = figures.get("greedy_with_help")
-        if few_shot_rate is not None:
-            lines.append(f"starting model on {name} with few-shot context: {format_share(few_shot_rate)} greedy")
-        if other_temperatures:
-            lines.append(
-                f"starting model on {name} ({figures['prompts']} prompts) at other temperatures: {other_temperatures}"
-            )
-
-    if has_reward_function(statistics):
-        lines.append("figures are mean rewards; kept: samples that were trained on")
-    elif len(statistics["cycles"]) > 1:
-        lines.append("always/some/never: prompts that all, some or none of their samples solve")
-        lines.append("kept: samples that were trained on; distinct: different correct programs among a cycle's samples")
-
-    for entry in statistics["cycles"]:
-        missing = entry.get("eval_unfinished")
-        if missing is not None:
-            lines.append(f"cycle {entry['cycle']}'s figures lack {missing} held-out prompts, because the deadline came")
-    if _has_validated_within_cycle(statistics):
-        lines.append("gain: paired gain over the starting model on the validation set, with its 95% interval")
-
-    best = get_best(statistics)
-    rates = format_test_rates(statistics, best) if best.update else ""
-    if rates:
-        lines.append(f"the selected model, {best.moment}, greedy: {rates}")
-    for rollback in statistics["rollbacks"]:
-        target = Checkpoint(rollback["to_cycle"], rollback["to_update"])
-        lines.append(
-            f"in update {rollback['update']} of cycle {rollback['cycle']} the run rolled back to the model "
-            f"{target.moment}: {rollback['reason']}"
-        )
-
-    if _sets(statistics):
-        sampled = "; pass@1 is at T = 1.0" if _has_pass_at_1(statistics) and not has_reward_function(statistics) else ""
-        lines.append(f"± is half of a 95% interval over the held-out prompts{sampled}")
-    return lines
-
-
-def format_details(statistics: Statistics) -> list[Any]:
-    """List the tables of times and figures, and the lines that explain them."""
-    tables = build_cycle_tables(statistics)
-    tables += build_checkpoint_tables(statistics)
-    seconds = statistics["run"].get("seconds")
-    if tables and seconds:
-        tables.insert(0, build_time_table(seconds))
-    lines: list[Any] = [line for table in tables for line in (table, "")]
-    return [
-        *lines,
-        *list_notes(statistics),
-        *explain_left_out(statistics),
-        *estimate_next_machine(statistics["cycles"]),
-    ]
-
-
-def _has_pass_at_1(statistics: Statistics) -> bool:
+def has_pass_at_1(statistics: Statistics) -> bool:
     return any("pass_at_1" in figures for entry in statistics["cycles"] for figures in entry.get("eval", {}).values())
 
 
-def _sets(statistics: Statistics) -> Sequence[str]:
+def list_set_names(statistics: Statistics) -> Sequence[str]:
     return next((list(entry["eval"]) for entry in statistics["cycles"] if "eval" in entry), [])
+
+
+def format_share(value: float | None, half: float | None = None) -> str:
+    """Format a figure with half of its interval."""
+    if value is None:
+        return "–"
+    return f"{value:.3f}" if half is None else f"{value:.3f} ±{half:.3f}"
 
 
 def _count(value: int | None) -> str:

@@ -12,7 +12,7 @@ from haloforge.core.records import Place, Task, Turn
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.tasks import add_few_shot, read_few_shot
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt
-from haloforge.run.reports import tables
+from haloforge.run.reports import report
 from tests.support.fake_runs import HELD_OUT, TRAINED, make_run, play
 from tests.support.fakes import FakeGenerator
 
@@ -97,7 +97,7 @@ def test_samples_are_drawn_with_help_and_trained_on_without(tmp_path):
     start, end = (statistics["cycles"][cycle]["eval"]["seen"] for cycle in (0, 1))
     assert (start["greedy"], start["greedy_with_help"], end["greedy"]) == (0.0, 1.0, 0.0)
     assert "greedy_with_help" not in end
-    assert "starting model on seen with few-shot context: 1.000 greedy" in tables.list_notes(statistics)
+    assert "starting model on seen with few-shot context: 1.000 greedy" in report.list_notes(statistics)
 
 
 def test_help_ends_after_its_cycles(tmp_path):

@@ -19,7 +19,7 @@ from haloforge.progress.terminal import render
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import CycleEntry, Evaluation, StageSeconds, SyncRecord
 from haloforge.run.loop.stopping import is_finished
-from haloforge.run.reports import tables
+from haloforge.run.reports import report
 from tests.support.fake_runs import TRAINED, make_run, play, read_ending, results
 from tests.support.fakes import RANDOM, CutOff, FakeGenerator, FakeTrainer, FakeVerifier, prompt
 
@@ -163,7 +163,7 @@ def test_right_answers_that_were_cut_off_are_counted_and_named_with_the_key(tmp_
     assert entry["left_out"] == {"right_but_cut_off": 30, "cut_off": 10}
     told = "30 correct, but cut off before the answer ended: raise generation.max_new_tokens (1024)"
     assert told in caplog.text
-    said = render(*tables.format_details(run.folder.statistics), *format_ending(run.folder, Launch()))
+    said = render(*report.format_details(run.folder.statistics), *format_ending(run.folder, Launch()))
     assert "not trained on: 40 of 40 samples\n  30 correct, but cut off" in said
     assert "the model was not changed" in said
     for word in ("best cycle", "final_model", "more cycles", "--output"):

@@ -17,8 +17,8 @@ from haloforge.run.folders.statistics import find_test_figures
 from haloforge.run.loop.decisions import NEIGHBOURS
 from haloforge.run.loop.final_model import RESUMING_CYCLES
 from haloforge.run.loop.training_prompts import shuffle_ids
+from haloforge.run.reports.report import format_details
 from haloforge.run.reports.status import read_status
-from haloforge.run.reports.tables import format_details
 from tests.support.fake_runs import Following, make_small, play, read_ending, results
 from tests.support.fakes import prompt, read_adapter
 

@@ -7,7 +7,8 @@ from rich.cells import cell_len
 
 from haloforge.progress.terminal import show
 from haloforge.progress.time_sheet import PARTS
-from haloforge.run.reports.tables import build_time_table, format_details, markdown
+from haloforge.run.reports.report import format_details
+from haloforge.run.reports.tables import build_time_table, markdown
 
 
 def make_statistics(sets):

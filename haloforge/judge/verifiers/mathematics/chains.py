@@ -55,12 +55,14 @@ def _is_false_step(left: str, right: str, parse: Parser) -> bool:
     # A running calculation carries on from its last result: `2 + 3 = 5 * 2 = 10`.
     carried = _NUMBER.match(right)
     if carried and not _NUMBER.fullmatch(left):
-        return _differ(left, carried[0], parse)
+        # A numerator is no rounded result, or `1/2 = 1/3` would hold.
+        is_numerator = not carried["decimals"] and right[carried.end() :].lstrip().startswith("/")
+        return _differ(left, carried[0], parse, may_round=not is_numerator)
     return True
 
 
-def _differ(left: str, right: str, parse: Parser) -> bool:
-    """Whether both sides have a value, and neither is the other one rounded up or down."""
+def _differ(left: str, right: str, parse: Parser, may_round: bool = True) -> bool:
+    """Whether both sides have a value, and these differ. With `may_round`, rounding up or down is no difference."""
     left_value = _evaluate(left, parse)
     right_value = _evaluate(right, parse)
     if left_value is None or right_value is None:
@@ -71,6 +73,8 @@ def _differ(left: str, right: str, parse: Parser) -> bool:
     tolerance = _APPROXIMATION_TOLERANCE if is_approximate else _ROUNDING_NOISE
     if difference <= tolerance * abs(right_value):
         return False
+    if not may_round:
+        return True
 
     # A result may be rounded to a whole number, but a whole number on the left is exact.
     rounding_step = _measure_last_place(right)

@@ -175,6 +175,7 @@ def test_the_ground_truth_of_verl_may_have_several_lines():
         ("U=1", "U=2=1"), ("1", "U=2=1"), ("1", "2=1"), ("U=1", "U=2=1=1"), ("U=1", "So we get $U = 2 = 1$."),
         ("A=7,U=1", "A=7,U=2=1"), ("A=7,U=1", "A=6=7, U=1"), ("6", "x = 2+3 = 6"), ("0.2", "x = 0.3 = 0.2"),
         ("0.35", "1/3 = 0.35"), ("1/3", r"\boxed{x = \frac{1}{2} = \frac{1}{3}}"), ("1001", "x = 1,000 = 1,001"),
+        ("1/3", "x = 1/2 = 1/3"), ("2/3", "4/3 = 2/3"),
     ],
 )  # fmt: skip
 def test_a_false_chain_fails_although_it_ends_in_the_expected_value(passes, expected, chain):
@@ -189,6 +190,7 @@ def test_a_false_chain_fails_although_it_ends_in_the_expected_value(passes, expe
         ("25", r"0.25 \times 100 = 25\%"), ("10", "20% of 50 = 10"), ("10", "2 + 3 = 5 * 2 = 10"), ("6", "2(3) = 6"),
         ("2", "4(1/2) = 2"), ("2.5", "2 1/2 = 2.5"), ("56", "- 7 * 8 = 56"), ("-2", "(-8)^{1/3} = -2"),
         ("0", "1/3 - 1/3 = 0"), ("x=1, y=2", "x=3-2=1, y=4/2=2"), ("-2", "x = 3 - 5 = -2"), ("8", "2**3 = 8"),
+        ("1/2", "2/4 = 1/2"), ("2", "8/2 = 4/2 = 2"),
     ],
 )  # fmt: skip
 def test_a_chain_may_calculate_round_and_convert_units(passes, expected, chain):

@@ -8,6 +8,7 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Iterable
+from itertools import chain
 from pathlib import PurePosixPath
 
 from haloforge.core.former_names import accept_former_names
@@ -15,12 +16,21 @@ from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import parse_python
 from haloforge.judge.languages import LANGUAGES
 
-ALIASES = {word: row.name for row in LANGUAGES.values() for word in (row.name, *row.called.split(), *row.also.split())}
+_NAMES = {row.name: (row.name, *row.called.split()) for row in LANGUAGES.values()}
+
+
+def _index_aliases() -> dict[str, str]:
+    aliases = {}
+    for row in LANGUAGES.values():
+        for word in (*_NAMES[row.name], *row.also.split()):
+            aliases[word] = row.name
+    return aliases
+
+
+ALIASES = _index_aliases()
 """Maps each lower-case alias to its language."""
 
-_VERSIONABLE_NAMES = sorted(
-    (word for row in LANGUAGES.values() for word in (row.name, *row.called.split())), key=len, reverse=True
-)
+_VERSIONABLE_NAMES = sorted(chain(*_NAMES.values()), key=len, reverse=True)
 _VERSIONED = re.compile(
     rf"(?:gnu |ms |microsoft |visual |mono )?({'|'.join(map(re.escape, _VERSIONABLE_NAMES))})[ \d]*(?:$|[ \d.(+-].*)"
 )

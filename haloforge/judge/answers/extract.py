@@ -11,14 +11,15 @@ Extraction repeats until nothing changes, so it is idempotent. Line ends become 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
 from haloforge.judge.answers.detect import ALIASES, detect_language, parse_language
 from haloforge.judge.answers.fences import Block, find_code_blocks, find_fenced_blocks
-from haloforge.judge.answers.joining import MAX_BLOCKS, build_program, compile_definition_pattern, resolve_own_files
+from haloforge.judge.answers.joining import MAX_BLOCKS, build_program, compile_definition_pattern
 from haloforge.judge.answers.lexing import is_copied, squeeze_lines
+from haloforge.judge.answers.own_files import resolve_own_files
 from haloforge.judge.answers.prose import does_something, is_well_formed
 from haloforge.judge.answers.tool_calls import fence_calls, open_call
 from haloforge.judge.answers.turns import remove_thoughts
@@ -133,10 +134,16 @@ def _list_blocks(reply: str, task_language: str | None) -> list[Block]:
     return [block for block in blocks if not _is_edit(block)]
 
 
+def _prefer(blocks: Sequence[Block], is_preferred: Callable[[Block], bool]) -> list[Block]:
+    """Return the preferred blocks, or all if there is no such block."""
+    preferred = [block for block in blocks if is_preferred(block)]
+    return preferred or list(blocks)
+
+
 def _keep_likely_code(blocks: list[Block], task_language: str | None) -> list[Block]:
     """Drop program output, lone signatures and unfenced text that is not well formed, as long as a block remains."""
-    blocks = [block for block in blocks if block.language is not None and not _is_output(block)] or blocks
-    blocks = [block for block in blocks if not _LONE_SIGNATURE.fullmatch(block.code)] or blocks
+    blocks = _prefer(blocks, lambda block: block.language is not None and not _is_output(block))
+    blocks = _prefer(blocks, lambda block: not _LONE_SIGNATURE.fullmatch(block.code))
 
     fenced = [block for block in blocks if block.fenced]
     if not fenced:
@@ -151,11 +158,11 @@ def _keep_one_language(
     """Return the lead block, which decides the language, and all blocks that are in that language or untagged."""
     if task_language:
         accepted = (*list_family(task_language), "")
-        blocks = [block for block in blocks if block.language in accepted] or blocks
+        blocks = _prefer(blocks, lambda block: block.language in accepted)
         lead = next((block for block in blocks if block.language == task_language), blocks[-1])
         return lead, blocks
 
-    blocks = [block for block in blocks if block.language not in _LAST_CHOICES] or blocks
+    blocks = _prefer(blocks, lambda block: block.language not in _LAST_CHOICES)
     lead = _choose_lead_block(blocks, entry_points)
     return lead, [block for block in blocks if block.language in (lead.language, "")]
 
@@ -224,5 +231,5 @@ def _choose_lead_block(blocks: Sequence[Block], entry_points: Sequence[str]) -> 
     It is the last fenced block that defines an entry point (or, without entry points, a main), else the last one.
     """
     lead_pattern = compile_definition_pattern(entry_points) if entry_points else _MAIN
-    fenced = [block for block in blocks if block.fenced] or blocks
+    fenced = _prefer(blocks, lambda block: block.fenced)
     return next((block for block in reversed(fenced) if lead_pattern.search(block.code)), fenced[-1])

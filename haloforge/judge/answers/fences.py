@@ -98,7 +98,8 @@ class _Reader:
     def __init__(self, text: str, language: str | None) -> None:
         self.text = text
         self.fences = _find_fences(text)
-        self.named = language or next((fence.language for fence in self.fences if fence.language), None)
+        tags = (fence.language for fence in self.fences if fence.language)
+        self.named = language or next(tags, None)
         """The language that the caller or the first tagged fence names."""
         self.plain = _FENCE_MARK.sub(lambda run: "x" * len(run[0]), text)
         """The text with each fence replaced by x's, because a lexer would take backticks for literals."""
@@ -219,7 +220,11 @@ class _Reader:
     def _find_outside_literals(self, start: int, fences: list[int], language: str | None) -> int | None:
         """Return the first of these fence indices that is outside all strings and comments of the code at `start`."""
         mask = self._masked(start, self.fences[fences[-1]].end, language)
-        return next((index for index in fences if mask[self.fences[index].end - start - 1] == "x"), None)
+        for index in fences:
+            last_character = mask[self.fences[index].end - start - 1]
+            if last_character == "x":  # see `plain`; inside a literal it would be blank
+                return index
+        return None
 
     def _masked(self, start: int, end: int, language: str | None) -> str:
         """Mask the literals in this span. Fences become x's, and a final x survives only if no literal is open."""

@@ -201,7 +201,8 @@ def _drop_next_question(text: str) -> str:
         before = text[: question.start()].rstrip()
         last_line = before.rpartition("\n")[2]
         has_result = re.search(r"\d", last_line) and not re.search(r"^\W*(?:#|step)|[:?*]$", last_line, re.I)
-        if _find_boxes(before) or _find_labels(before) or (has_result and not index):
+        has_marked_answer = _find_boxes(before) or _find_labels(before)
+        if has_marked_answer or (has_result and index == 0):
             return before
         if index > 2:
             break
@@ -264,12 +265,14 @@ def _read_label_content(text: str) -> tuple[str, int]:
     # Take one line. If it only introduces the answer, take the next instead; if the next begins with "or", take both.
     line, _, rest = text.partition("\n")
     following = rest.lstrip()
-    is_introduction = line.rstrip("* ").endswith(":") or (_DISPLAY.match(following) and not re.search(r"\d", line))
+    display = _DISPLAY.match(following)
+    introduces_formula = display and not re.search(r"\d", line)
+    is_introduction = line.rstrip("* ").endswith(":") or introduces_formula
     if following and (is_introduction or _STARTS_WITH_HEDGE.match(following)):
-        display = _DISPLAY.match(following)
         continuation = display[0] if display else following.partition("\n")[0]
         length = len(text) - len(following) + len(continuation)
-        return " ".join((continuation if is_introduction else f"{line} {continuation}").split()), length
+        content = continuation if is_introduction else f"{line} {continuation}"
+        return " ".join(content.split()), length
     return line.strip(), len(line)
 
 
@@ -298,10 +301,13 @@ def _balance_markup(content: str, label: str) -> str:
 
 def _replaces_box(text: str, box: _Mark, label: _Mark) -> bool:
     """Whether a label after the last box overrides it, by naming a value after a correction or as the final one."""
-    gap = text[box.end : label.start]
     is_value = re.match(r"[*$\\( ]*(?:-?\d|\\[a-z]|[A-J]\b(?! [a-z]))", label.content)
+    if label.start < box.end or not is_value:
+        return False
+
+    gap = text[box.end : label.start]
     is_final = text.startswith("####", label.start) or re.search(r"(?i)final\W*$", gap[-20:])
-    return bool(label.start >= box.end and is_value and (is_final or _CORRECTION.search(gap)))
+    return bool(is_final or _CORRECTION.search(gap))
 
 
 def _take_last_run(text: str, marks: Sequence[_Mark], separates: Callable[[str], object]) -> Sequence[_Mark]:

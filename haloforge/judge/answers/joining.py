@@ -2,14 +2,12 @@
 
 The choice depends on the text alone, never on whether a program builds or passes. An answer with several programs
 therefore earns only what the chosen one earns.
-An answer of several named files that import each other is prepared for being joined into one file.
 """
 
 from __future__ import annotations
 
 import ast
 import re
-import sys
 from collections.abc import Collection, Sequence
 
 from haloforge.judge.answers.lexing import (
@@ -26,6 +24,7 @@ from haloforge.judge.answers.names import (
     Piece,
     find_bound_names,
     find_unshared_lines,
+    is_bare_constant,
     list_declared,
     list_names,
     parse_go_imports,
@@ -51,8 +50,6 @@ _BARE_BODY = re.compile(r"\A[ \t]|^return\b", re.M)
 _LOCAL_INCLUDE = re.compile(r"[ \t]*#[ \t]*include[ \t]*\"")
 """Matches the #include of a header that is another block of the answer."""
 _MAIN = re.compile(r"\b[mM]ain\s*\(")
-_FILE = re.compile(r"\b(\w+)\.(?:py|rs)\b")
-_MODULE = re.compile(r"^(?:pub )?mod (\w+);", re.M)
 
 
 def compile_definition_pattern(names: Sequence[str]) -> re.Pattern[str]:
@@ -73,8 +70,11 @@ def build_program(codes: Sequence[str], language: str | None, entry_points: Sequ
     if len(codes) == 1:
         return codes[0]
 
-    pieces = [parse_piece(code, language) for code in codes] if language in LEXED_LANGUAGES else []
-    masks = [mask_literals(code, language) for code in codes] if language and pieces else codes
+    pieces = []
+    masks = codes
+    if language and language in LEXED_LANGUAGES:
+        pieces = [parse_piece(code, language) for code in codes]
+        masks = [mask_literals(code, language) for code in codes]
 
     # Find the blocks that could be the program. From here on, blocks are referred to by index.
     examples = set()
@@ -215,17 +215,19 @@ def _remove_declarations(code: str, names: frozenset[str], language: str) -> str
 
 def _find_defining_blocks(masks: Sequence[str], entry_points: Sequence[str], language: str | None) -> list[int]:
     definition = compile_definition_pattern(entry_points)
-    return [
-        index
-        for index, mask in enumerate(masks)
-        if definition.search(mask) or has_other_definition(mask, entry_points, language)
-    ]
+
+    def defines_entry_point(mask: str) -> bool:
+        return bool(definition.search(mask)) or has_other_definition(mask, entry_points, language)
+
+    return [index for index, mask in enumerate(masks) if defines_entry_point(mask)]
 
 
 def _find_example_blocks(codes: Sequence[str], masks: Sequence[str], entry_points: Sequence[str]) -> set[int]:
     """Return the blocks that are usage examples: they call an entry point, and are not a bare (recursive) body."""
-    call = re.compile(rf"\b(?:{'|'.join(map(re.escape, entry_points))})\s*\(")
-    return {index for index, code in enumerate(codes) if call.search(masks[index]) and not _BARE_BODY.search(code)}
+    any_name = "|".join(map(re.escape, entry_points))
+    call = re.compile(rf"\b(?:{any_name})\s*\(")
+    callers = [index for index, mask in enumerate(masks) if call.search(mask)]
+    return {index for index in callers if not _BARE_BODY.search(codes[index])}
 
 
 def _find_reading_mains(mains: Sequence[int], codes: Sequence[str], pieces: Sequence[Piece]) -> list[int]:
@@ -244,7 +246,9 @@ def _find_running_blocks(masks: Sequence[str], pieces: Sequence[Piece]) -> list[
     groups = [{*_Group(pieces, core).taken} for core in range(len(masks))]
 
     def works(group: set[int], reads: bool) -> bool:
-        return any(has_actions[index] for index in group) and _runs("\n".join(masks[index] for index in group), reads)
+        if not any(has_actions[index] for index in group):
+            return False
+        return _runs("\n".join(masks[index] for index in group), reads)
 
     def is_program(core: int, reads: bool) -> bool:
         group = groups[core]
@@ -254,7 +258,9 @@ def _find_running_blocks(masks: Sequence[str], pieces: Sequence[Piece]) -> list[
         return works({core}, reads=True) or not works(group - {core}, reads)
 
     reading = [core for core in range(len(masks)) if is_program(core, reads=True)]
-    return reading or [core for core in range(len(masks)) if is_program(core, reads=False)]
+    if reading:
+        return reading
+    return [core for core in range(len(masks)) if is_program(core, reads=False)]
 
 
 def _runs(mask: str, reads: bool) -> bool:
@@ -272,7 +278,7 @@ def _has_actions(code: str) -> bool:
 
 def _is_definition(node: ast.stmt) -> bool:
     kinds = (*DEFINITION_NODES, *IMPORT_NODES, ast.Assign, ast.AnnAssign)
-    return isinstance(node, kinds) or (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
+    return isinstance(node, kinds) or is_bare_constant(node)
 
 
 def _keep_definitions(code: str, needed: frozenset[str]) -> str:
@@ -304,7 +310,8 @@ def _merge_headers(headers: Sequence[Declared], language: str) -> str:
         if _LOCAL_INCLUDE.match(line.text):
             continue
         if language == "rust" and line.names & known:
-            lines += [f"use {path};" for name, path in parse_rust_use(line.text).items() if name not in known]
+            paths = parse_rust_use(line.text)
+            lines += [f"use {path};" for name, path in paths.items() if name not in known]
         else:
             lines.append(line.text)
         known |= line.names
@@ -322,82 +329,3 @@ def _merge_go_headers(headers: Sequence[Declared]) -> str:
     if specs:
         parts.append("import (\n" + "".join(f"\t{spec}\n" for spec in specs.values()) + ")")
     return "\n\n".join(parts)
-
-
-def resolve_own_files(codes: Sequence[str], language: str | None, text: str) -> list[str]:
-    """Return the blocks of the answer `text`, without their imports of files that are other blocks of the answer."""
-    file_stems = {*_FILE.findall(text)}
-    if file_stems and language == "python":
-        defined = {name for code in codes for name in parse_piece(code, language).defines}
-        return [_resolve_python(code, file_stems - sys.stdlib_module_names, defined) for code in codes]
-    if file_stems and language == "rust":
-        return _resolve_rust(codes, text)
-    return [*codes]
-
-
-def _resolve_python(code: str, file_stems: Collection[str], defined: set[str]) -> str:
-    """Replace imports of the answer's own files by assignments, if the answer defines every name taken from them."""
-    tree = parse_python(code)
-    if tree is None:
-        return code
-
-    lines = code.split("\n")
-    for node in find_unshared_lines(tree.body):
-        if isinstance(node, ast.ImportFrom) and (node.module or "").rpartition(".")[2] in file_stems:
-            used = {alias.name for alias in node.names} - {"*"}
-            assignments = [f"{alias.asname} = {alias.name}" for alias in node.names if alias.asname]
-        elif isinstance(node, ast.Import | ast.ImportFrom) and all(alias.name in file_stems for alias in node.names):
-            used, assignments = _build_module_stand_ins(node.names, code)
-        else:
-            continue
-
-        if used <= defined:
-            # Empty lines keep the later statements at their line numbers.
-            span = slice(node.lineno - 1, node.end_lineno)
-            padding = [""] * (len(lines[span]) - 1)
-            lines[span] = ["; ".join(assignments), *padding]
-    return "\n".join(lines)
-
-
-def _build_module_stand_ins(aliases: Sequence[ast.alias], code: str) -> tuple[set[str], list[str]]:
-    """Return the names that `code` uses from these modules, and for each module the assignment of a stand-in."""
-    used = set()
-    assignments = []
-    for alias in aliases:
-        module = alias.asname or alias.name
-        names = set(re.findall(rf"\b{module}\.(?!py\b)(\w+)", code))
-        members = ", ".join(f"{name}={name}" for name in sorted(names))
-        assignments.append(f"{module} = __import__('types').SimpleNamespace({members})")
-        used |= names
-    return used, assignments
-
-
-def _resolve_rust(codes: Sequence[str], text: str) -> list[str]:
-    """Inline each `mod name;`, and empty the block that was its file."""
-    files = {name: code for name, code in _find_named_blocks(codes, text).items() if not _MODULE.search(code)}
-    declared = [name for code in codes for name in _MODULE.findall(code)]
-    inlined = {files[name] for name in declared if name in files}
-
-    def inline(declaration: re.Match[str]) -> str:
-        name = declaration[1]
-        if name not in files:
-            return declaration[0]
-        return f"{declaration[0].removesuffix(';')} {{\n{files.pop(name)}}}"
-
-    # A file is inlined once, into the last block that declares it.
-    resolved = ["" if code in inlined else _MODULE.sub(inline, code) for code in reversed(codes)]
-    return resolved[::-1]
-
-
-def _find_named_blocks(codes: Sequence[str], text: str) -> dict[str, str]:
-    """Map each file's stem to its block. The file's name appears before the block or in its first line."""
-    files = {}
-    previous_end = 0
-    for code in codes:
-        start = max(previous_end, text.find(code.strip(), previous_end))
-        first_line = code.partition("\n")[0]
-        names = _FILE.findall(text[previous_end:start] + first_line)
-        if names:
-            files[names[-1]] = code
-        previous_end = start + len(code.strip())
-    return files

@@ -49,8 +49,13 @@ def mask_literals(code: str, language: str, directives: bool = False, filler: st
             end = _find_comment_end(code, end)
 
         text = code[match.start() : end]
-        masked = _blank(text) if filler == " " or text.startswith(("//", "/*")) else filler * len(text)
-        pieces += [code[position : match.start()], text if match.lastgroup == "keep" else masked]
+        if match.lastgroup == "keep":
+            masked = text
+        elif filler == " " or text.startswith(("//", "/*")):
+            masked = _blank(text)
+        else:
+            masked = filler * len(text)
+        pieces += [code[position : match.start()], masked]
         position = end
 
     mask = "".join([*pieces, code[position:]])
@@ -127,13 +132,11 @@ def find_declarations(mask: str, language: str, start: int = 0, end: int | None 
                 yield _item(mask, head_start, position, after, closed=close < end)
                 head_start = after
                 position = after - 1
-        elif (
-            char == "\n"
-            and syntax.lines_end_declarations
-            and not (bracket_depth or last_char in _CONTINUATION_CHARACTERS or mask.startswith("func", first_word))
-        ):
-            yield _item(mask, head_start, -1, position + 1)
-            head_start = position + 1
+        elif char == "\n" and syntax.lines_end_declarations:
+            is_continued = bracket_depth or last_char in _CONTINUATION_CHARACTERS
+            if not is_continued and not mask.startswith("func", first_word):
+                yield _item(mask, head_start, -1, position + 1)
+                head_start = position + 1
 
         # Track the head's first word and last character, which decide whether a line end ends the declaration.
         if position < head_start:
@@ -151,8 +154,14 @@ def walk_declarations(
     mask: str, language: str, around: tuple[Declaration, ...] = ()
 ) -> Iterator[tuple[Declaration, tuple[Declaration, ...]]]:
     """Yield the declarations at any depth of classes, namespaces and modules, each with its enclosing scopes."""
-    span = (around[-1].brace + 1, around[-1].end - around[-1].closed) if around else ()
-    for item in find_declarations(mask, language, *span):
+    start = 0
+    end = len(mask)
+    if around:
+        scope = around[-1]
+        start = scope.brace + 1
+        end = scope.end - 1 if scope.closed else scope.end
+
+    for item in find_declarations(mask, language, start, end):
         yield item, around
         if find_scope_name(item) and not find_function_name(item, language) and len(around) < MAX_NESTING:
             yield from walk_declarations(mask, language, (*around, item))
@@ -223,7 +232,10 @@ def find_function_name(item: Declaration, language: str) -> str | None:
 def has_other_definition(mask: str, names: Iterable[str], language: str | None) -> bool:
     """Whether one of the names is defined in a syntax specific to this language (its `defines` pattern)."""
     pattern = SYNTAX[language].defines if language in SYNTAX else ""
-    return bool(pattern and re.search(pattern.replace("NAME", f"(?:{'|'.join(map(re.escape, names))})"), mask))
+    if not pattern:
+        return False
+    any_name = "|".join(map(re.escape, names))
+    return bool(re.search(pattern.replace("NAME", f"(?:{any_name})"), mask))
 
 
 def find_scope_name(item: Declaration) -> tuple[str, str] | None:
@@ -231,7 +243,9 @@ def find_scope_name(item: Declaration) -> tuple[str, str] | None:
     if item.brace < 0:
         return None
     match = _SCOPE.search(re.sub(r"\([^()]*\)", "", item.head))
-    return (match[1], match[2]) if match and not re.search(r"\bfn\b", item.head) else None
+    if not match or re.search(r"\bfn\b", item.head):
+        return None
+    return match[1], match[2]
 
 
 def find_open_scopes(mask: str) -> list[int]:
@@ -313,7 +327,8 @@ def measure_statements(code: str, language: str) -> dict[int, int]:
     is_continued = False
     lines = code.split("\n")
     for index, masked_line in enumerate(_mask_marked(code, language)):
-        if masked_line.startswith(_LINE_MARK) and masked_line[1:].strip() and not depth and not is_continued:
+        begins_with_code = masked_line.startswith(_LINE_MARK) and masked_line[1:].strip()
+        if begins_with_code and not depth and not is_continued:
             indents[index] = len(lines[index]) - len(lines[index].lstrip(" \t"))
         depth = max(0, depth + sum(measure_nesting(char, "([{", ")]}") for char in masked_line))
         is_continued = masked_line.endswith("\\")

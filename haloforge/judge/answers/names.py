@@ -149,13 +149,18 @@ def _read_module(code: str) -> list[Declared]:
 
 def _read_statement(node: ast.stmt, code: str, line_starts: Sequence[int]) -> Declared:
     start = line_starts[find_first_line(node) - 1]
-    end = line_starts[node.end_lineno or node.lineno] - 1
-    uses = frozenset(getattr(inner, "id", "") or getattr(inner, "attr", "") for inner in ast.walk(node))
+    end = line_starts[_get_last_line(node)] - 1
+    uses = frozenset(map(_get_identifier, ast.walk(node)))
 
     members = []
     if isinstance(node, ast.ClassDef):
         members = [_read_statement(member, code, line_starts) for member in node.body]
     return Declared(code[start:end], frozenset(_find_statement_names(node)), uses, start, members, _is_idle(node))
+
+
+def _get_identifier(node: ast.AST) -> str:
+    """Return the name of a variable or an attribute, or "" for any other node."""
+    return getattr(node, "id", "") or getattr(node, "attr", "")
 
 
 def _find_statement_names(node: ast.stmt) -> set[str]:
@@ -174,7 +179,12 @@ def _find_statement_names(node: ast.stmt) -> set[str]:
 def _is_idle(node: ast.stmt) -> bool:
     if isinstance(node, FUNCTION_NODES) and node.col_offset:
         return all(map(_is_idle, node.body))
-    return isinstance(node, ast.Pass) or (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
+    return isinstance(node, ast.Pass) or is_bare_constant(node)
+
+
+def is_bare_constant(node: ast.stmt) -> bool:
+    """Whether a statement is only a constant, such as a docstring or `...`."""
+    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
 
 
 def _read_scope(code: str, mask: str, language: str, start: int, end: int, depth: int = 0) -> Iterator[Declared]:
@@ -233,7 +243,8 @@ def _is_tail(item: Declaration, previous: Declaration, mask: str, language: str)
 
 def _find_uses(mask: str, text: str = "") -> frozenset[str]:
     """Return the names in masked code, and those between braces in `text`, as in the format string "{count}"."""
-    return frozenset(re.findall(r"[\w$]+", " ".join([mask, *re.findall(r"\{[^{}\n]*\}", text)])))
+    placeholders = re.findall(r"\{[^{}\n]*\}", text)
+    return frozenset(re.findall(r"[\w$]+", " ".join([mask, *placeholders])))
 
 
 def _flatten(mask: str) -> str:
@@ -299,8 +310,12 @@ def _find_names_after_keyword(mask: str) -> set[str]:
 
 def _pick_names(declarators: str, place: int) -> set[str]:
     """Return the word at index `place` of each comma-separated declarator, ignoring any `= value`."""
-    parts = (re.findall(r"[A-Za-z_$][\w$]*", part.partition("=")[0]) for part in declarators.split(","))
-    return {words[place] for words in parts if words}
+    names = set()
+    for declarator in declarators.split(","):
+        words = re.findall(r"[A-Za-z_$][\w$]*", declarator.partition("=")[0])
+        if words:
+            names.add(words[place])
+    return names
 
 
 def parse_piece(code: str, language: str) -> Piece:
@@ -344,7 +359,8 @@ def _find_names_of_all_scopes(tree: ast.Module) -> set[str]:
 
 
 def find_read_names(tree: ast.AST) -> set[str]:
-    return {node.id for node in ast.walk(tree) if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)}
+    names = (node for node in ast.walk(tree) if isinstance(node, ast.Name))
+    return {name.id for name in names if isinstance(name.ctx, ast.Load)}
 
 
 def find_first_line(node: ast.stmt) -> int:
@@ -352,17 +368,25 @@ def find_first_line(node: ast.stmt) -> int:
     return min(part.lineno for part in (node, *getattr(node, "decorator_list", ())))
 
 
+def _get_last_line(node: ast.stmt) -> int:
+    return node.end_lineno or node.lineno
+
+
 def remove_statements(code: str, nodes: Iterable[ast.stmt]) -> str:
     """Return Python code with the lines of these statements emptied."""
-    removed_lines = {index for node in nodes for index in range(node.lineno - 1, node.end_lineno or node.lineno)}
-    return "\n".join("" if index in removed_lines else line for index, line in enumerate(code.split("\n")))
+    removed_lines: set[int] = set()
+    for node in nodes:
+        removed_lines.update(range(node.lineno, _get_last_line(node) + 1))
+
+    lines = enumerate(code.split("\n"), start=1)
+    return "\n".join("" if number in removed_lines else line for number, line in lines)
 
 
 def find_unshared_lines(body: list[ast.stmt]) -> Iterator[ast.stmt]:
     """Yield the statements that share no line with their neighbours."""
     for index, node in enumerate(body):
-        shares_first_line = index > 0 and (body[index - 1].end_lineno or 0) >= node.lineno
-        shares_last_line = index + 1 < len(body) and body[index + 1].lineno <= (node.end_lineno or node.lineno)
+        shares_first_line = index > 0 and _get_last_line(body[index - 1]) >= node.lineno
+        shares_last_line = index + 1 < len(body) and body[index + 1].lineno <= _get_last_line(node)
         if not shares_first_line and not shares_last_line:
             yield node
 
@@ -389,7 +413,8 @@ def _parse_powershell_piece(code: str) -> Piece:
     mask = mask_literals(code, "powershell")
     defines = re.findall(r"\bfunction\s+([\w:-]+)", mask, re.I) + re.findall(r"(\$\w+)\s*[-+]?=", mask)
     used = re.findall(r"\$?[A-Za-z_][\w-]*", mask)
-    return Piece((), code, frozenset(defines), frozenset(used) - frozenset(defines))
+    missing = frozenset(used).difference(defines)
+    return Piece(headers=(), body=code, defines=frozenset(defines), missing_names=missing)
 
 
 def _parse_braced_piece(code: str, language: str) -> Piece:
@@ -428,7 +453,12 @@ def _split_leading_directives(code: str) -> tuple[list[Declared], str]:
     text = leading[0]
     has_condition = re.search(r"^[ \t]*#[ \t]*if", text, re.M)
     lines = [text.strip("\n")] if has_condition else _DIRECTIVE.findall(text)
-    headers = [Declared(line, frozenset((IMPORTS, *_MACRO.findall(line)))) for line in lines if line.strip()]
+
+    headers = []
+    for line in lines:
+        if line.strip():
+            macros = _MACRO.findall(line)
+            headers.append(Declared(line, names=frozenset([IMPORTS, *macros])))
     return headers, code[len(text) :]
 
 
@@ -455,7 +485,10 @@ def parse_go_imports(text: str) -> dict[str, str]:
     for alias, path in _GO_IMPORT_SPEC.findall(text):
         # A major version such as the `/v2` in "math/rand/v2" is not the package's name.
         package_name = re.sub(r"/v\d+$", "", path).rpartition("/")[2]
-        specs[alias or package_name] = f'{alias} "{path}"' if alias else f'"{path}"'
+        if alias:
+            specs[alias] = f'{alias} "{path}"'
+        else:
+            specs[package_name] = f'"{path}"'
     return specs
 
 
@@ -465,8 +498,11 @@ def parse_rust_use(line: str) -> dict[str, str]:
     prefixes = [""]  # a stack with one path prefix for each open `{`
     for path, mark in re.findall(r"([^{},;]*)([{},;]|$)", line.partition("use")[2]):
         full_path = (prefixes[-1] + " ".join(path.split())).removesuffix("::self")
-        if mark != "{" and path.strip() and full_path.lstrip(":").partition("::")[0] in _STANDARD_CRATES:
-            paths[full_path.replace("::", " ").split()[-1]] = full_path
+        crate = full_path.lstrip(":").partition("::")[0]
+        is_complete = mark != "{" and path.strip()
+        if is_complete and crate in _STANDARD_CRATES:
+            name = full_path.replace("::", " ").split()[-1]  # the last component, or the name after `as`
+            paths[name] = full_path
 
         if mark == "{":
             prefixes.append(full_path)

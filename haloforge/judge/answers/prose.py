@@ -91,7 +91,8 @@ def is_prose(line: str, language: str | None = None) -> bool:
         return False
 
     # Prose ends in punctuation, but so do the float `1.`, a label `done:` and `if (x):`.
-    if line[-1] in ".!…" and (list_marker or not line[-2:-1].isdigit()):
+    may_be_float = line[-2:-1].isdigit() and not list_marker
+    if line[-1] in ".!…" and not may_be_float:
         return True
     if line[-1] in "?:":
         return not is_statement and not re.search(r"[)\]][?:]$|^[a-z_]\w*:$|^[A-Z_\d]+:$", line)
@@ -100,7 +101,8 @@ def is_prose(line: str, language: str | None = None) -> bool:
     words = line.split()
     if is_statement or _MARKS_OF_CODE.search(line) or is_indented:
         return False
-    is_capitalised = words[0][0].isupper() and not words[0].isupper() and "-" not in words[0]
+    first_word = words[0]
+    is_capitalised = first_word[0].isupper() and not first_word.isupper() and "-" not in first_word
     return len(words) > 2 or bool(list_marker) or is_capitalised
 
 
@@ -154,11 +156,13 @@ def is_well_formed(code: str, language: str | None) -> bool:
 
     # No parser is available, so check the first line and the braces.
     first, second, *_ = f"{code}\n".split("\n", 2)
-    first_stands_apart = not second.strip() or second[0] in "#/" or _STATEMENT.match(second) or may_be_prose(second)
+    second_has_no_code = not second.strip() or second[0] in "#/"
+    first_stands_apart = second_has_no_code or _STATEMENT.match(second) or may_be_prose(second)
     if first_stands_apart and may_be_prose(first, language) and first[0] != "[":
         return False
     mask = mask_literals(code, language, directives=True).strip()
-    return mask[:1] != "{" and mask[-1:] in ";}" and count_open_braces(mask) >= 0
+    looks_like_declarations = mask[:1] != "{" and mask[-1:] in ";}"
+    return looks_like_declarations and count_open_braces(mask) >= 0
 
 
 def _is_natural_word(word: str) -> bool:
@@ -215,11 +219,14 @@ def _find_code_lines(lines: list[str], language: str | None) -> tuple[int, int]:
     """Return the range of `lines` that is the program, without the prose before and after it."""
 
     def trim(is_text: Callable[[str, str | None], bool]) -> tuple[int, int]:
+        def is_trimmed(line: str) -> bool:
+            return not line.strip() or is_text(line, language)
+
         first = 0
         last = len(lines)
-        while first < last and (not lines[first].strip() or is_text(lines[first], language)):
+        while first < last and is_trimmed(lines[first]):
             first += 1
-        while first < last and (not lines[last - 1].strip() or is_text(lines[last - 1], language)):
+        while first < last and is_trimmed(lines[last - 1]):
             last -= 1
         return first, last
 

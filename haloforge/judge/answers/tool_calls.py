@@ -82,7 +82,11 @@ def _list_programs(value: Any) -> list[Block]:
         return [block for element in value for block in _list_programs(element)]
     if not isinstance(value, dict):
         return []
-    if nested_blocks := [block for name in _NESTING_KEYS for block in _list_programs(value.get(name))]:
+
+    nested_blocks = []
+    for name in _NESTING_KEYS:
+        nested_blocks += _list_programs(value.get(name))
+    if nested_blocks:
         return nested_blocks
 
     code = next((value[name] for name in _PROGRAM_KEYS if isinstance(value.get(name), str)), "")

@@ -121,7 +121,9 @@ def _split_at_tool_responses(text: str) -> list[str]:
     start = 0
     for response in _TOOL_RESPONSE.finditer(text):
         turn = text[start : response.start()]
-        if not turn.rstrip().endswith(">") and (is_quoted(turn) or _has_open_string(turn.rpartition("\n")[2])):
+        follows_tag = turn.rstrip().endswith(">")
+        last_line = turn.rpartition("\n")[2]
+        if not follows_tag and (is_quoted(turn) or _has_open_string(last_line)):
             break  # the mark is quoted inside the program, so it is no real response
         turns.append(turn)
         start = response.end()
@@ -129,7 +131,8 @@ def _split_at_tool_responses(text: str) -> list[str]:
 
 
 def _has_open_string(line: str) -> bool:
-    return any(line.count(quote) % 2 for quote in "\"'") and not line.rstrip().endswith(("}", "]"))
+    has_unpaired_quote = any(line.count(quote) % 2 for quote in "\"'")
+    return has_unpaired_quote and not line.rstrip().endswith(("}", "]"))
 
 
 def _choose_first_turn_with_code(text: str) -> str:
@@ -151,8 +154,11 @@ def _choose_first_turn_with_code(text: str) -> str:
 
     # Prefer a turn that clearly has code (by `may_be_prose`) to one that possibly has (by `is_prose`).
     replies = [turn for turn in turns if turn.strip()]
-    turns_with_code = (turn for is_text in (may_be_prose, is_prose) for turn in replies if _has_code(turn, is_text))
-    return next(turns_with_code, replies[0] if replies else "")
+    for is_text in (may_be_prose, is_prose):
+        for turn in replies:
+            if _has_code(turn, is_text):
+                return turn
+    return replies[0] if replies else ""
 
 
 def _has_code(text: str, is_text: Callable[[str], bool]) -> bool:

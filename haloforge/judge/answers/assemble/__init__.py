@@ -77,26 +77,39 @@ def assemble_program(text: str, task: Task, *, as_it_stands: bool = False) -> Pr
         code = splice_answer(code, task) if task.entry_point else code
         files, path = place_answer(code, task.files, path, language or "")
         return Program(
-            language, "files", code, "", files if code.strip() else {}, "", (), entry_points, task.cmd or "", path
+            language=language,
+            tests_kind="files",
+            code=code,
+            tests="",
+            files=files if code.strip() else {},
+            main="",
+            checks=(),
+            names=entry_points,
+            cmd=task.cmd or "",
+            code_path=path,
         )
 
     file_name = SOURCE_FILES.get(language or "", "main.txt")
     # The answer is the whole program: it is tested through its input and output, or its language has no assembler.
     if task.tests_kind == "stdio" or language not in _ASSEMBLERS:
-        code = set_up_answer(code, task) if language == "python" else code
-        code = gnu.wrap_void_main(code) if language == "c" and task.cases else code
+        if language == "python":
+            code = set_up_answer(code, task)
+        elif language == "c" and task.cases:
+            code = gnu.wrap_void_main(code)
         files = {file_name: code} if code.strip() else {}
-        return Program(language, task.tests_kind, code, task.tests, files, file_name, ())
+        return Program(language, task.tests_kind, code, task.tests, files, main=file_name, checks=())
 
     # Otherwise the language's assembler joins the answer and the tests.
     raw_text = code if as_it_stands else text
     language_record = _ASSEMBLERS[language]
     task, is_left_open = remove_function_end(task, language)
-    parts: Parts = language_record.load(language_record.assembler)(
-        raw_text, code, Assembly(task, language, entry_points, as_it_stands, is_left_open)
-    )
+    assemble = language_record.load(language_record.assembler)
+    assembly = Assembly(task, language, entry_points, as_it_stands, is_left_open)
+    parts: Parts = assemble(raw_text, code, assembly)
+
     files = parts.files(file_name) if parts.code.strip() else {}
-    main = next((name for name in files if not name.endswith("_test.go")), next(iter(files), file_name))
+    sources = [name for name in files if not name.endswith("_test.go")]
+    main = next(iter(sources or files), file_name)
     return Program(language, task.tests_kind, parts.code, parts.tests, files, main, parts.checks, entry_points)
 
 

@@ -82,9 +82,8 @@ def place_answer(code: str, files: Mapping[str, str], path: str, language: str) 
     answer_function = _find_answer_function(code, target, language)
     folder = posixpath.dirname(path)
     if language == "go":
-        package_sources = [
-            text for name, text in files.items() if name.endswith(".go") and posixpath.dirname(name) == folder
-        ]
+        neighbours = [name for name in files if posixpath.dirname(name) == folder]
+        package_sources = [files[name] for name in neighbours if name.endswith(".go")]
         return {**files, path: _write_go_file(code, answer_function, target, source, package_sources)}, path
 
     # An `impl` or an exported macro acts on the whole crate, also from inside a function.
@@ -201,11 +200,13 @@ def splice_answer(code: str, task: Task) -> str:
     defines that function but none of the file's other functions and classes. The answer's imports and helpers are
     inserted along with it.
     """
-    source = task.files.get(task.code_path or "")
-    module = parse_python(source or "")
+    source = task.files.get(task.code_path or "", "")
+    module = parse_python(source)
     answer = parse_python(code)
-    target = find_function(module, task.entry_point or "") if module else None
-    if source is None or module is None or answer is None or target is None:
+    if module is None or answer is None:
+        return code
+    target = find_function(module, task.entry_point or "")
+    if target is None:
         return code
 
     other_names = {node.name for node in module.body if isinstance(node, DEFINITION_NODES) and node is not target}
@@ -220,4 +221,7 @@ def splice_answer(code: str, task: Task) -> str:
 
 
 def find_function(module: ast.Module, name: str) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
-    return next((node for node in module.body if isinstance(node, FUNCTION_NODES) and node.name == name), None)
+    for node in module.body:
+        if isinstance(node, FUNCTION_NODES) and node.name == name:
+            return node
+    return None

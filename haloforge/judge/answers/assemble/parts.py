@@ -98,7 +98,9 @@ class Assembly:
 
     def _mask_go_empty_types(self, mask: str) -> str:
         """Mask Go's `interface{}` and `struct{}`, so that their braces do not count."""
-        return _GO_EMPTY_TYPE.sub(lambda match: "_" * len(match[0]), mask) if self.language == "go" else mask
+        if self.language != "go":
+            return mask
+        return _GO_EMPTY_TYPE.sub(lambda match: "_" * len(match[0]), mask)
 
     def items(self, mask: str) -> list[Declaration]:
         return list(find_declarations(mask, self.language))
@@ -175,8 +177,12 @@ class Assembly:
     def find_mains(self, code: str) -> list[tuple[int, int]]:
         """Return the spans of the main functions, which are at the top level or static."""
         name = "Main" if self.language == "csharp" else "main"
-        candidates = [item for item, enclosing in self.walk(code) if not enclosing or "static" in item.head.split()]
-        return [(item.start, item.end) for item in candidates if find_function_name(item, self.language) == name]
+        spans = []
+        for item, enclosing in self.walk(code):
+            may_be_main = not enclosing or "static" in item.head.split()
+            if may_be_main and find_function_name(item, self.language) == name:
+                spans.append((item.start, item.end))
+        return spans
 
     def leave_open(self, code: str, closes: int) -> str:
         """Move the entry point's class to the end, and leave it and `closes - 1` namespaces open for the tests.
@@ -425,7 +431,9 @@ def choose_needed(offered: Sequence[Declared], used: set[str], own: Sequence[Dec
 
 def _is_redefinition(first: Declared, second: Declared) -> bool:
     """Whether two declarations share a name, or have the same text apart from white space."""
-    return bool(first.names & second.names) or "".join(first.text.split()) == "".join(second.text.split())
+    if first.names & second.names:
+        return True
+    return "".join(first.text.split()) == "".join(second.text.split())
 
 
 def _find_scopes(scope: Sequence[Declared], name: str) -> list[tuple[Sequence[Declared], int]]:

@@ -112,9 +112,8 @@ CALLS_HEAD = "def _plain("
 """The start of test code that was generated from a dataset's arguments and results."""
 
 _MODULES = "string re datetime collections heapq bisect copy math random statistics itertools functools operator io"
-STAR_IMPORTS = tuple(
-    form.format(module) for form in ("{}: *", "{}") for module in ("typing", *_MODULES.split(), "sys", "json")
-)
+_STAR_MODULES = ("typing", *_MODULES.split(), "sys", "json")
+STAR_IMPORTS = tuple(f"{module}: *" for module in _STAR_MODULES) + _STAR_MODULES
 """What LeetCode and LiveCodeBench import."""
 _APPS_IMPORTS = (
     "sys", "time", "itertools", "collections", "math", "fractions", "numpy as np", "random", "heapq", "heapq: *",

@@ -19,7 +19,8 @@ from haloforge.core.records import Answer, Task
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.tasks.files import read_rows, shorten
 from haloforge.judge.tasks.plain import make_plain_row
-from haloforge.judge.tasks.prompts import KeepUnread, UnknownKeys, UntestedRows, fill_columns, parse_task
+from haloforge.judge.tasks.prompts import KeepUnread, fill_columns, parse_task
+from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
 from haloforge.judge.tasks.typed import has_fences
 

@@ -229,7 +229,9 @@ def _parse_project(row: Row) -> dict[str, Any]:
         if not isinstance(text, str):
             raise BadInput(f"files: {name} is {shorten(text)}; expected a text")
         path = PurePosixPath(name)
-        if path.is_absolute() or ".." in path.parts or not path.parts or "\0" in name:
+        is_outside = path.is_absolute() or ".." in path.parts
+        is_malformed = not path.parts or "\0" in name
+        if is_outside or is_malformed:
             raise BadInput(f"files: {shorten(name)} is outside of the project; expected a relative path")
     return {"files": dict(files), "code_path": code_path, "cmd": cmd}
 
@@ -239,7 +241,8 @@ def parse_checker(row: Row) -> Checker | None:
     value = row.get("checker")
     if value is None:
         return None
-    if not isinstance(value, Mapping) or not all(isinstance(value.get(k), str) for k in ("language", "code")):
+    has_source = isinstance(value, Mapping) and all(isinstance(value.get(key), str) for key in ("language", "code"))
+    if not has_source:
         raise BadInput(f"checker is {shorten(value)}; expected an object with language, code and protocol")
     if value.get("protocol") not in PROTOCOLS:
         raise BadInput(f"checker: protocol is {shorten(value.get('protocol'))}; choose one of {', '.join(PROTOCOLS)}")

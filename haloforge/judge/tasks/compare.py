@@ -95,7 +95,8 @@ def matches_expected(expected: str, actual: bytes, by: CompareRule) -> bool:
     """Whether `actual`, a program's whole stdout, is `expected` under the rule `by`, which is not `regex`."""
     assert by.kind != "regex"
     expected_bytes = expected.encode("utf-8", "surrogateescape")
-    actual = actual.replace(b"\r\n", b"\n") if by.removes_cr and expected_bytes != actual else actual
+    if by.removes_cr and expected_bytes != actual:
+        actual = actual.replace(b"\r\n", b"\n")
     if expected_bytes == actual:
         return True
 
@@ -118,9 +119,9 @@ def matches_expected(expected: str, actual: bytes, by: CompareRule) -> bool:
     else:
         expected_tokens = expected_bytes.split()
         actual_tokens = actual.split(None, len(expected_tokens))
-    return len(expected_tokens) == len(actual_tokens) and all(
-        _is_same(want, got, by) for want, got in zip(expected_tokens, actual_tokens, strict=True)
-    )
+    if len(expected_tokens) != len(actual_tokens):
+        return False
+    return all(_is_same(want, got, by) for want, got in zip(expected_tokens, actual_tokens, strict=True))
 
 
 def _has_same_rows(expected: bytes, actual: bytes, by: CompareRule) -> bool:
@@ -128,14 +129,14 @@ def _has_same_rows(expected: bytes, actual: bytes, by: CompareRule) -> bool:
 
     def split(text: bytes, max_splits: int = -1) -> list[bytes]:
         text = text.strip()
-        expected_lines = (
-            text.split(b"\n", max_splits) if by.blank_lines else _LINE_BREAKS.split(text, max(max_splits, 0))
-        )
-        return [line.strip() for line in expected_lines]
+        lines = text.split(b"\n", max_splits) if by.blank_lines else _LINE_BREAKS.split(text, max(max_splits, 0))
+        return [line.strip() for line in lines]
 
     def has_numbers(line: bytes) -> bool:
         words = line.split()
-        return all(map(_NUMBER.fullmatch, words)) and (by.numbers_in != "column" or len(words) == 1)
+        if by.numbers_in == "column" and len(words) != 1:
+            return False
+        return all(map(_NUMBER.fullmatch, words))
 
     def is_same(expected_line: bytes, actual_line: bytes) -> bool:
         words = expected_line.split()
@@ -146,10 +147,10 @@ def _has_same_rows(expected: bytes, actual: bytes, by: CompareRule) -> bool:
 
     expected_lines = split(expected)
     actual_lines = split(actual, len(expected_lines))
+    if len(expected_lines) != len(actual_lines):
+        return False
     may_have_numbers = by.by_value and (by.numbers_in == "line" or all(map(has_numbers, expected_lines)))
-    return len(expected_lines) == len(actual_lines) and all(
-        want == got or is_same(want, got) for want, got in zip(expected_lines, actual_lines, strict=True)
-    )
+    return all(want == got or is_same(want, got) for want, got in zip(expected_lines, actual_lines, strict=True))
 
 
 def _is_same(want: bytes, got: bytes, by: CompareRule) -> bool:
@@ -163,18 +164,22 @@ def _is_same(want: bytes, got: bytes, by: CompareRule) -> bool:
         # An expected integer gets no rounding and no relative tolerance.
         if want.lstrip(b"+-").isdigit():
             return by.relative is None and _is_same_value(want, got, by.absolute or 0)
-        if by.places is not None and round(float(want), by.places) == round(float(got), by.places) < float("inf"):
-            return True
+        if by.places is not None:
+            rounded = round(float(want), by.places)
+            if rounded < float("inf") and rounded == round(float(got), by.places):
+                return True
 
-    if (by.relative is not None or by.absolute is not None) and _NUMBER.fullmatch(want):
-        if not _NUMBER.fullmatch(got):
-            return False
-        expected_value = float(want)
-        difference = abs(float(want) - float(got))
-        return (by.absolute is not None and difference <= by.absolute) or (
-            by.relative is not None and difference <= by.relative * abs(expected_value) < float("inf")
-        )
+    has_tolerance = by.relative is not None or by.absolute is not None
+    if has_tolerance and _NUMBER.fullmatch(want):
+        return bool(_NUMBER.fullmatch(got)) and _is_within_tolerance(float(want), float(got), by)
     return want.lower() == got.lower() and (by.ignore_case or want.lower() in by.caseless)
+
+
+def _is_within_tolerance(expected: float, actual: float, by: CompareRule) -> bool:
+    difference = abs(expected - actual)
+    if by.absolute is not None and difference <= by.absolute:
+        return True
+    return by.relative is not None and difference <= by.relative * abs(expected) < float("inf")
 
 
 def _is_same_value(want: bytes, got: bytes, tolerance: float = 0) -> bool:

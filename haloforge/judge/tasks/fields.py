@@ -52,6 +52,9 @@ def read_name(row: Row, *names: str) -> str | None:
     """Read the row's id, which is a string or an integer. Raises BadInput if it is anything else."""
     name = read_first_field(row, names)
     value = row[name] if name else None
-    if value is not None and (not isinstance(value, str | int) or isinstance(value, bool) or value == ""):
+    if value is None:
+        return None
+    is_text_or_integer = isinstance(value, str | int) and not isinstance(value, bool)
+    if not is_text_or_integer or value == "":
         raise BadInput(f"id is {shorten(value)}; expected a text or a whole number")
-    return None if value is None else str(value)
+    return str(value)

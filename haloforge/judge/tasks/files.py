@@ -252,7 +252,9 @@ def _replace_lone_surrogates(value: Any, source: str) -> Any:
             return HALF_CHARACTER.sub("\ufffd", value)
         if isinstance(value, list):
             return [repair(member) for member in value]
-        return {repair(k): repair(v) for k, v in value.items()} if isinstance(value, dict) else value
+        if isinstance(value, dict):
+            return {repair(key): repair(member) for key, member in value.items()}
+        return value
 
     return value if _is_too_deep(value) else repair(value)
 
@@ -280,14 +282,19 @@ def _read_table(text: str, path: Path) -> Iterator[tuple[str, Any]]:
     names: list[str] = []
     header = None
     for line in sheets.read_csv_lines(text, delimiter, path):
-        if line[1] == header:  # a repeated header, from concatenated files
+        _, cells = line
+        if cells == header:  # a repeated header, from concatenated files
             continue
         if names:
             place, row = sheets.name_cells(line, names, path)
             yield place, row | _keep_empty_reply(names, row)
-        elif width <= 1 or sum(bool(cell.strip()) for cell in line[1]) > 1:
+            continue
+
+        filled_cells = [cell for cell in cells if cell.strip()]
+        is_title = width > 1 and len(filled_cells) <= 1
+        if not is_title:
             names = sheets.parse_headings(line, path)
-            header = line[1] if width > 1 else None
+            header = cells if width > 1 else None
 
 
 def _is_parquet(path: Path) -> bool:

@@ -146,7 +146,8 @@ def _warn_of_list(name: str) -> None:
 
 def _spells_list(value: Any) -> bool:
     """Whether the value is a text such as `["a", "b"]`."""
-    return isinstance(value, str) and value.lstrip().startswith(('["', "['")) and parse_structure(value) != value
+    begins_like_list = isinstance(value, str) and value.lstrip().startswith(('["', "['"))
+    return begins_like_list and parse_structure(value) != value
 
 
 def read_answers(value: Any, question: str = "") -> tuple[str, ...]:
@@ -181,7 +182,7 @@ def _read_answer(value: Any) -> str:
         text = ", ".join(boxes)
     elif last_line := re.search(r"\nA: (.+)\Z", text):
         text = last_line[1]
-    elif ("\n" in text or "<answer>" in text) and "```" not in text and not _CODE.search(text):
+    elif _may_be_worked_solution(text):
         final_answer = find_final_answer(text)
         text = final_answer.text if final_answer.is_marked else text
 
@@ -189,6 +190,12 @@ def _read_answer(value: Any) -> str:
     if "\\begin{" in text or re.fullmatch(r"(?:\$|\\[\[(]).*(?:\$|\\[\])])\.?", text, re.S):
         text = " ".join(re.sub(r"(?<=[^$]\$)\s*\n\s*(?=\$[^$])", ", ", text).split())
     return "" if len(text) > MAX_ANSWER_CHARACTERS or _CODE.search(text) else text
+
+
+def _may_be_worked_solution(text: str) -> bool:
+    if "\n" not in text and "<answer>" not in text:
+        return False
+    return "```" not in text and not _CODE.search(text)
 
 
 def _names_language(row: Row) -> bool:

@@ -62,10 +62,13 @@ def _holds_tests(name: str, value: Any) -> bool:
     members = value if isinstance(value, list) else [value]
     if not _ABOUT_TESTS.search(name):
         return isinstance(value, list) and all(str(member).startswith("assert ") for member in members)
-    return any(
-        bool(_CASE_KEYS & member.keys()) if isinstance(member, Mapping) else _CHECK.search(str(member))
-        for member in members
-    )
+    return any(map(_looks_like_test, members))
+
+
+def _looks_like_test(value: Any) -> bool:
+    if isinstance(value, Mapping):
+        return bool(_CASE_KEYS & value.keys())
+    return bool(_CHECK.search(str(value)))
 
 
 def _list_new_tests(value: Any, tests: Any) -> list[Any]:

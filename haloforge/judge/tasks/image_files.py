@@ -106,7 +106,11 @@ def rebase_paths(row: Row, folder: Path, file: Path) -> Row:
             return os.path.relpath(folder / value, file.parent)
         return value
 
-    return {**row, **{name: rebase(row[name]) for name in ("image", "images") if row.get(name) is not None}}
+    rebased = dict(row)
+    for name in ("image", "images"):
+        if row.get(name) is not None:
+            rebased[name] = rebase(row[name])
+    return rebased
 
 
 def make_white_image(image: ImageFile) -> ImageFile:
@@ -220,7 +224,8 @@ def _convert_windows_path(path: str, folder: Path) -> str:
     if not (has_drive or "\\" in path) or _names_file(path, folder):
         return path
     parts = re.split(r"[\\/]", path)
-    tails = ("/".join(parts[start:]) for start in range(len(parts) if has_drive else 1))
+    starts = range(len(parts)) if has_drive else range(1)
+    tails = ("/".join(parts[start:]) for start in starts)
     return next((tail for tail in tails if _names_file(tail, folder)), path)
 
 

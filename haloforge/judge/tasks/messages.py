@@ -34,11 +34,11 @@ _USER_TURN_START = re.compile(r"[>|｜]user\b|\[INST\]|#{3} (?:Instruction|Human
 
 def is_conversation(value: Any) -> bool:
     """Return whether the value is a non-empty list of messages."""
-    return (
-        isinstance(value, list)
-        and bool(value)
-        and all(isinstance(message, Mapping) and ("role" in message or "from" in message) for message in value)
-    )
+    return isinstance(value, list) and bool(value) and all(map(_is_message, value))
+
+
+def _is_message(value: Any) -> bool:
+    return isinstance(value, Mapping) and ("role" in value or "from" in value)
 
 
 def parse_turns(value: Any, name: str) -> tuple[Turn, ...]:
@@ -97,16 +97,27 @@ def _parse_turn(message: Mapping[str, Any], where: str) -> Turn:
     content = message.get("content", message.get("value", message.get("text")))
     thought = next((message[name] for name in THOUGHT_FIELDS if message.get(name)), None)
     if isinstance(content, list):
-        thought_parts = [part for part in content if isinstance(part, Mapping) and part.get("type") in THOUGHT_FIELDS]
-        thought = thought or "\n".join(str(part.get(part["type"]) or part.get("text") or "") for part in thought_parts)
-        content = [part for part in content if part not in thought_parts]
-        if non_text_parts := [part for part in content if not _is_text(part)]:
-            raise BadInput(f"{where} has {shorten(non_text_parts[0])}; only messages of text are supported")
-        content = "".join(part["text"] for part in content)
+        content, thought_of_parts = _join_parts(content, where)
+        thought = thought or thought_of_parts
 
     if not isinstance(content, str):
         raise BadInput(f"{where}: content is {shorten(content)}; expected a text")
     return Turn(role, add_thought(content, thought) if role == "assistant" else content)
+
+
+def _join_parts(parts: list[Any], where: str) -> tuple[str, str]:
+    """Return the text and the thought of a message that comes in parts. Raises BadInput for any other part."""
+    texts = []
+    thoughts = []
+    for part in parts:
+        if isinstance(part, Mapping) and part.get("type") in THOUGHT_FIELDS:
+            thought = part.get(part["type"]) or part.get("text") or ""
+            thoughts.append(str(thought))
+        elif _is_text(part):
+            texts.append(part["text"])
+        else:
+            raise BadInput(f"{where} has {shorten(part)}; only messages of text are supported")
+    return "".join(texts), "\n".join(thoughts)
 
 
 def _is_text(part: Any) -> bool:

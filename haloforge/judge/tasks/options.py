@@ -37,7 +37,9 @@ def list_right_answers(letter: str, options: Mapping[str, str]) -> list[str]:
     A text that is empty or is itself an option's letter is ambiguous, and is given as "A. text" instead.
     """
     text = options[letter]
-    return [letter, text] if text and text.upper() not in options else [letter, f"{letter}. {text}"]
+    if not text or text.upper() in options:
+        text = f"{letter}. {text}"
+    return [letter, text]
 
 
 def complete_answers(answers: Sequence[str], question: str) -> list[str]:

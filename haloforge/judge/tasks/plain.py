@@ -123,5 +123,9 @@ def _read_content(message: dict[str, Any]) -> str:
     content = message.get("content") or ""
     if not isinstance(content, list):
         return str(content)
-    parts = [part for part in content if isinstance(part, dict) and part.get("type") not in ("thinking", "reasoning")]
-    return "".join(str(part.get("text", "")) for part in parts)
+
+    texts = []
+    for part in content:
+        if isinstance(part, dict) and part.get("type") not in ("thinking", "reasoning"):
+            texts.append(str(part.get("text", "")))
+    return "".join(texts)

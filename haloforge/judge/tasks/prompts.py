@@ -1,64 +1,45 @@
-"""Reads tasks from rows, naming the file and line of each error, and writes them back as the same rows.
+"""Reads tasks from rows, naming the file and line of each error.
 
 It reads haloforge's own fields and, through `shapes`, those of public datasets (docs/reference/tasks.md). A row whose
 tests cannot be read is refused, so that no task silently goes unverified. Rows with answers are read in answers.py, and
-file formats in files.py.
+file formats in files.py. writing.py turns tasks back into rows; other packages import its functions from here.
 """
 
 from __future__ import annotations
 
-import difflib
-import hashlib
-import json
 import logging
 import re
 import shlex
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Literal
 
 from haloforge.core.errors import BadInput
-from haloforge.core.files import format_json_line, replace_file
 from haloforge.core.records import LEAST_CPU_S, REWARD_KIND, Origin, Task, Turn
 from haloforge.judge.languages.sql import rows as sql_rows
 from haloforge.judge.profiles import PROFILES
 from haloforge.judge.tasks import checks, compare, exercism, fields, final_answers, image_files, places, shapes
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.files import Row, parse_structure, read_rows
-from haloforge.judge.tasks.line_repairs import REPAIR_FIELDS, format_repair_fields, parse_repair
-from haloforge.judge.tasks.messages import (
-    CONVERSATION_FIELDS,
-    ends_with_answer,
-    format_messages,
-    is_conversation,
-    parse_turns,
-)
+from haloforge.judge.tasks.line_repairs import REPAIR_FIELDS, parse_repair
+from haloforge.judge.tasks.messages import CONVERSATION_FIELDS, ends_with_answer, is_conversation, parse_turns
 from haloforge.judge.tasks.plain import convert_types, drop_table_nulls, make_plain_row
+from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows
 from haloforge.judge.tasks.shapes.common import add_starter
 from haloforge.judge.tasks.shapes.image_questions import name_images, read_question
 from haloforge.judge.tasks.templates import END_MARKS, unwrap_prompt
+from haloforge.judge.tasks.writing import OWN_FIELDS, compute_content_digest
+from haloforge.judge.tasks.writing import format_placeless_row as format_placeless_row
+from haloforge.judge.tasks.writing import format_prompt_row as format_prompt_row
+from haloforge.judge.tasks.writing import write_prompts as write_prompts
 
 _log = logging.getLogger(__name__)
 
-_OWN_FIELDS = (
-    "prompt", "text", "id", "task_id", "language", *checks.CHECK_FIELDS, "time_limit_s", "memory_mb", "cflags",
-    "compare", "validator_flags", "entry_point", "checker", "reference", "canonical_solution", "in_process",
-    "few_shot", "help",
-    "graded_as",
-)  # fmt: skip
-_ANSWER_FIELDS = ("code", "completion", "prompt_id")
 _QUESTION_FIELDS = ("question", "problem", "instruction", "text")
 """The fields that may hold the question if a row for a custom verifier has no `prompt`."""
-_OVERRIDING_KEYS = (
-    ("reference", "canonical_solution"), ("answer", "final_answer"), ("prompt", "system"),
-    ("prompt", "system_prompt"),
-)  # fmt: skip
-"""Pairs of keys of which only the first is read, although a user may expect the second to be read too."""
-MIN_KEY_LIKENESS = 0.86
-"""The similarity (difflib's ratio) from which an unknown key counts as a misspelling: about one letter in six."""
 
 KeepUnread = bool | Literal["all"]
 """How much of a row is left to a custom verifier.
@@ -131,7 +112,8 @@ def read_prompts(
         first_places[task.id] = place
 
     if bad_rows and not tasks:
-        raise BadInput(": ".join(next(iter(bad_rows.items()))))
+        place, reason = next(iter(bad_rows.items()))
+        raise BadInput(f"{place}: {reason}")
     if bad:
         bad.settle(bad_rows)
     if not tasks:
@@ -146,79 +128,16 @@ def read_prompts(
 
 def fill_columns(tasks: Sequence[Task]) -> list[Task]:
     """Give each reward function's task None in the columns that only other rows have, as `datasets.Dataset` does."""
-    columns = dict.fromkeys(name for task in tasks if task.is_scored for name in task.metadata)
+    columns: Row = {}
+    for task in tasks:
+        if task.is_scored:
+            columns |= dict.fromkeys(task.metadata)
     return [replace(task, metadata=columns | task.metadata) if task.is_scored else task for task in tasks]
 
 
 def _read_exercises(folder: Path) -> Iterator[tuple[str, Row]]:
     for number, exercise in enumerate(exercism.find_exercises(folder), start=1):
         yield f"exercise {number}", exercism.read_exercise(exercise)
-
-
-class UntestedRows:
-    """Counts rows whose answers would only be compiled, although the rows do not ask for that."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self._tested = 0
-        self._missing: list[str] = []
-        self._empty: list[str] = []
-
-    def add(self, place: str, row: Row, task: Task) -> None:
-        if task.has_checks:
-            self._tested += 1
-        elif not checks.says_no_tests(row):
-            group = self._empty if task.origin.empty_field else self._missing
-            group.append(place)
-
-    def report(self, how: Literal["allow", "warn", "refuse"]) -> None:
-        """Warn of the untested rows, or raise BadInput, as `how` says."""
-        # Rows without any test field are suspicious only if other rows do have tests.
-        places = self._empty + (self._missing if self._tested else [])
-        if not places or how == "allow":
-            return
-
-        reason = "their tests are empty" if places == self._empty else "they have no tests, unlike the others"
-        total = self._tested + len(self._empty) + len(self._missing)
-        examples = ", ".join(places[:3]) + (", …" if len(places) > 3 else "")
-        text = (
-            f"{self._path}: answers to {len(places)} of {total} rows are only compiled, because {reason} ({examples})"
-        )
-        if how == "refuse":
-            raise BadInput(
-                f'{text}. Add tests, remove these rows, or add "tests_kind": "compile_only" to them; to accept all of '
-                "them, set verifier.untested: true"
-            )
-        _log.warning("%s", text)
-
-
-class UnknownKeys:
-    """Warns of keys that look like misspellings of known ones, or that another key overrides, once for each."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self._seen: set[tuple[str, Sequence[str]]] = set()
-
-    def add(self, place: str, row: Mapping[str, Any], unread: Iterable[str]) -> None:
-        """Check `unread`, the row's unused keys, and the keys of its test cases."""
-        tests = row.get("tests") or row.get("test_cases")
-        cases = [case for case in tests if isinstance(case, Mapping)] if isinstance(tests, list) else []
-        self._warn(place, unread, (*_OWN_FIELDS, *_ANSWER_FIELDS))
-        self._warn(place, {key: None for case in cases for key in case}, checks.CASE_FIELDS)
-
-        for read, other in _OVERRIDING_KEYS:
-            is_overridden = row.get(read) and row.get(other) and row[read] != row[other]
-            if is_overridden and (other, read) not in self._seen:
-                self._seen.add((other, read))
-                _log.warning("%s, %s and any like it: %r is read, and %r is not", self._path, place, read, other)
-
-    def _warn(self, place: str, keys: Iterable[str], known: Sequence[str]) -> None:
-        for key in keys:
-            if key in known or (key, known) in self._seen:
-                continue
-            self._seen.add((key, known))
-            if similar := difflib.get_close_matches(key.lower(), known, 1, MIN_KEY_LIKENESS):
-                _log.warning("%s, %s: key %r is ignored; did you mean %r?", self._path, place, key, similar[0])
 
 
 EVALUATION_KEY = "evaluation_only"
@@ -295,8 +214,10 @@ def name_function(task: Task) -> Task:
 
 def add_solution(task: Task) -> Task:
     """Return the task with a reference, if it has none: its dataset's first solution, or else its row's `solution`."""
+    if task.is_scored or task.reference:
+        return task
     solution = task.origin.solution or task.metadata.get("solution")
-    if task.is_scored or task.reference or not (solution and isinstance(solution, str)):
+    if not solution or not isinstance(solution, str):
         return task
     return replace(task, reference=solution, language=task.language or task.origin.solution_language)
 
@@ -369,7 +290,7 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
     repair = parse_repair(row)
 
     # The fields that are not read become the task's metadata.
-    read_fields: tuple[str, ...] = _OWN_FIELDS
+    read_fields: tuple[str, ...] = OWN_FIELDS
     if images:
         read_fields += image_files.IMAGE_FIELDS
     if place:
@@ -378,6 +299,7 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
         read_fields += (answer_field, "metric")
     if repair:
         read_fields += REPAIR_FIELDS
+    metadata = {key: value for key, value in row.items() if key not in read_fields}
 
     task = Task(
         id=fields.read_name(row, "id", "task_id") or "",
@@ -400,13 +322,19 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
         repair=repair,
         graded_as=_parse_profile(row),
         origin=shapes.find_origin(original_row, shape),
-        metadata={key: value for key, value in row.items() if key not in read_fields},
+        metadata=metadata,
         **({} if solution else checks.parse_checks(row, read_fields)),
     )
 
     empty_field = "" if task.has_checks else checks.find_empty_field(original_row)
     if empty_field:
         task = replace(task, origin=replace(task.origin, empty_field=empty_field))
+    _check_settings(task)
+    return task if task.id else replace(task, id=compute_content_digest(task))
+
+
+def _check_settings(task: Task) -> None:
+    """Raise BadInput if the comparison rule does not fit the expected outputs, or the compiler flags do not parse."""
     if not task.checker:  # a checker replaces the comparison rule, and may have flags of its own
         rule = compare.find_rule(task)
         for case in task.cases:
@@ -414,10 +342,9 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
                 raise BadInput(f"compare is {task.compare!r}, and a test's {reason}")
 
     try:
-        shlex.split(cflags or "")
+        shlex.split(task.cflags or "")
     except ValueError as e:
-        raise BadInput(f"cflags is {cflags!r}: {e}") from e
-    return task if task.id else replace(task, id=compute_content_digest(task))
+        raise BadInput(f"cflags is {task.cflags!r}: {e}") from e
 
 
 def _parse_profile(row: Row) -> str:
@@ -454,79 +381,7 @@ def _parse_question(row: Row) -> tuple[str, tuple[Any, ...]]:
     *before, last = turns
     if last.role == "assistant" and before:  # a prefill; its thought marks are left to the model's own template
         prefill = re.sub(r"</?think>", "", last.text).lstrip()
-        return before[-1].text + (f"\n\n{prefill}" if prefill else ""), tuple(before[:-1])
+        question = before.pop().text
+        text = f"{question}\n\n{prefill}" if prefill else question
+        return text, tuple(before)
     return last.text, tuple(before)
-
-
-def format_prompt_row(task: Task) -> Row:
-    """Return the row that `parse_prompt` reads back as an equal Task. Empty fields are left out."""
-    row: Row = {"id": task.id, "prompt": task.text}
-    if task.before:
-        row["prompt"] = [*format_messages(task.before), {"role": "user", "content": task.text}]
-    if task.few_shot:
-        row["help"] = format_messages(task.few_shot)  # the old name, which digests in run folders depend on
-
-    if task.cases:
-        row["tests"] = [{"input": case.stdin, "output": case.expected_stdout} for case in task.cases]
-    elif task.tests and not task.database:
-        row["tests"] = task.tests
-    if task.tests_kind not in ("stdio", "compile_only"):  # these two are inferred when reading
-        row["tests_kind"] = task.tests_kind
-    if task.files:
-        row["files"] = task.files
-    if task.checker:
-        row["checker"] = {name: value for name, value in asdict(task.checker).items() if value is not None}
-
-    for name in (
-        "language", "entry_point", "time_limit_s", "memory_mb", "compare", "validator_flags", "cflags", "code_path",
-        "cmd", "reference",
-    ):  # fmt: skip
-        value = getattr(task, name)
-        if value is not None:
-            row[name] = value
-    if task.graded_as:
-        row["graded_as"] = task.graded_as
-    if task.in_process:
-        row["in_process"] = task.in_process
-    if task.place:
-        row["place"] = places.format_place(task.place)
-    row |= image_files.format_image_fields(task) | sql_rows.format_sql_fields(task) | format_repair_fields(task)
-
-    if task.is_scored:
-        del row["tests_kind"]
-        return task.metadata | row
-    extra_fields = {name: value for name, value in task.metadata.items() if name not in _OWN_FIELDS}
-    return extra_fields | row
-
-
-def write_prompts(path: str | Path, tasks: Iterable[Task]) -> None:
-    """Write one row per task, atomically."""
-    with replace_file(Path(path)) as file:
-        for task in tasks:
-            only_compiled = {} if task.has_checks else {"tests_kind": "compile_only"}
-            row = places.rebase_project(format_prompt_row(task), Path(), Path(path))
-            file.write(format_json_line(sql_rows.rebase_database(row, Path(), Path(path)) | only_compiled))
-
-
-def compute_content_digest(task: Task) -> str:
-    """Return a digest of the task, in 16 hexadecimal digits.
-
-    The id is excluded. So is the metadata, unless a reward function reads it in place of tests.
-    """
-    if task.is_scored:
-        content = replace(task, metadata=task.metadata | {"task_id": None})
-    else:
-        content = replace(task, metadata={}) if task.metadata else task
-    row = format_placeless_row(content) | {"id": ""}
-    return hashlib.sha256(json.dumps(row, sort_keys=True, default=repr).encode()).hexdigest()[:16]
-
-
-def format_placeless_row(task: Task) -> Row:
-    """Like `format_prompt_row`, but for hashing: images, project and database appear as digests, not as paths."""
-    row = format_prompt_row(task)
-    if task.place:
-        row["place"]["project"] = Path(task.place.project).name
-    if task.database:
-        row["database"] = task.database.digest
-    row.pop("graded_as", None)  # so that runs from versions without this field can be resumed
-    return {**row, "images": [image.digest for image in task.images]} if task.images else row

@@ -56,7 +56,8 @@ def detect_delimiter(text: str, path: Path, is_wanted: Callable[[str], bool] = l
         rows = [row for row in csv.reader(io.StringIO(head, newline=""), delimiter=delimiter) if row][:20]
         widths = [*map(len, rows)]
         width = max(widths, key=widths.count, default=0)
-        has_wanted_cell = any(any(map(is_wanted, row)) for row in rows if any(row[1:]))
+        split_rows = [row for row in rows if any(row[1:])]
+        has_wanted_cell = any(is_wanted(cell) for row in split_rows for cell in row)
         fits_suffix = width > 1 and delimiter == "\t" and ".tsv" in path.name.lower()
         is_rectangular = width > 1 and set(widths) == {width}
         last_column_is_empty = all(not row[-1].strip() for row in rows)  # a semicolon may just end an SQL query
@@ -114,4 +115,5 @@ def name_cells(line: Line, names: Sequence[str], path: Path) -> tuple[str, dict[
             f"{path}, line {number} has {len(cells)} cells, but the header has {len(names)}; put cells with "
             "delimiters in quotation marks"
         )
-    return f"line {number}", {name: cell for name, cell in zip(names, cells, strict=False) if name and cell}
+    row = {name: cell for name, cell in zip(names, cells, strict=False) if name and cell}
+    return f"line {number}", row

@@ -44,7 +44,8 @@ def unwrap_prompt(text: str) -> tuple[Turn, ...]:
     The last message is the user's, or the assistant's if the prompt prefills the answer.
     """
     is_falcon = text.rstrip().endswith("\n\nAssistant:")
-    if "<" not in text and "[INST]" not in text and "### Response:" not in text and not is_falcon:
+    has_template_marks = "<" in text or "[INST]" in text or "### Response:" in text
+    if not has_template_marks and not is_falcon:
         return ()
 
     text = _ADDED_BY_TEMPLATE.sub("", text)
@@ -80,6 +81,8 @@ def unwrap_prompt(text: str) -> tuple[Turn, ...]:
 
 def remove_end_mark(text: str) -> str:
     """Return `text` without the marks that end its turn."""
-    while mark := next((mark for mark in END_MARKS if text.rstrip().endswith(mark)), ""):
-        text = text.rstrip().removesuffix(mark)
+    while text.rstrip().endswith(END_MARKS):
+        text = text.rstrip()
+        mark = next(mark for mark in END_MARKS if text.endswith(mark))
+        text = text.removesuffix(mark)
     return text

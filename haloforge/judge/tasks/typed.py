@@ -39,8 +39,12 @@ def open_notebook(text: str) -> str:
     notebook = parse_structure(text) if '"cell_type"' in text else None
     if not isinstance(notebook, dict) or not isinstance(notebook.get("cells"), list):
         return text
-    cells = [cell for cell in notebook["cells"] if isinstance(cell, dict) and cell.get("cell_type") == "code"]
-    code = "".join("".join(map(str, cell.get("source") or "")) + "\n" for cell in cells)
+
+    code = ""
+    for cell in notebook["cells"]:
+        if isinstance(cell, dict) and cell.get("cell_type") == "code":
+            source = cell.get("source") or ""  # a text, or a list of lines
+            code += "".join(map(str, source)) + "\n"
     return re.sub(r"^(?:%{1,2}|!)[A-Za-z].*", "", code, flags=re.M)
 
 
@@ -100,9 +104,8 @@ def read_tests(name: str, language: str | None) -> Row:
         return _case_rows(path)
 
     tests_language = parse_language(path.suffix.removeprefix("."))
-    if (
-        tests_language and language and tests_language != language and {tests_language, language} != {"c", "cpp"}
-    ):  # these two compile together
+    compile_together = tests_language == language or {tests_language, language} == {"c", "cpp"}
+    if tests_language and language and not compile_together:
         raise BadInput(
             f"the answer is in {language}, but the tests in {path} are in {tests_language}; expected one language"
         )

@@ -128,8 +128,16 @@ def _has_foreign_tests(row: Row) -> bool:
         return False
     tests = parse_structure(row.get("tests") or row.get("test_cases"))
     if isinstance(tests, list):
-        return any(isinstance(case, Mapping) and {"testtype", "type", "fn_name"} & {*case} for case in tests)
-    return isinstance(tests, Mapping) and bool({"inputs", "input", "stdin"} & {*tests})
+        return any(_has_any_key(case, "testtype", "type", "fn_name") for case in tests)
+    return _has_any_key(tests, "inputs", "input", "stdin")
+
+
+def _has_any_key(value: Any, *keys: str) -> bool:
+    return isinstance(value, Mapping) and any(key in value for key in keys)
+
+
+def _has_cases_as_columns(row: Row) -> bool:
+    return row.get("tests") is None and cases.has_cases(row)
 
 
 def _read_foreign_tests(row: Row) -> Row:
@@ -175,12 +183,15 @@ def translate_set_row(profile: Profile, row: Row) -> Row:
             raise BadInput(f"{name} is set: {reason}; only a fixed stdin and stdout are supported")
 
     consumed_fields = (*profile.question, *profile.tests, profile.solutions, profile.reference, *profile.unused)
-    changes = drop_fields(*(path.partition(".")[0] for path in consumed_fields if path and path != "code"))
+    dropped_columns = [path.partition(".")[0] for path in consumed_fields if path and path != "code"]
+    changes = drop_fields(*dropped_columns)
+
+    ids = [row[name] for name in ("id", *profile.id) if row.get(name) is not None]
     question = next(filter(None, (read_path(row, path) for path in profile.question)), None)
     changes |= {
         "prompt": question,
         "graded_as": row.get("graded_as") or profile.name,
-        "id": next((row[name] for name in ("id", *profile.id) if row.get(name) is not None), None),
+        "id": ids[0] if ids else None,
         "language": row.get("language") or profile.language,
         "reference": row.get(profile.reference) or row.get("reference"),
     }
@@ -210,17 +221,19 @@ def _read_tests(profile: Profile, row: Row, starter: str) -> Row:
     name, tests = next(iter(groups.items()), ("tests", []))
     test_fields = cases.parse_checks(tests, name, starter, read_path(row, "metadata.func_name"), profile.calls)
     if profile.removes_cr and test_fields.get("tests_kind") == "stdio":
-        test_fields["tests"] = [
-            {key: re.sub(r"\r$", "", case[key], flags=re.M) for key in ("input", "output")}
-            for case in test_fields["tests"]
-        ]
+        test_fields["tests"] = [_remove_carriage_returns(case) for case in test_fields["tests"]]
     return test_fields
+
+
+def _remove_carriage_returns(case: Row) -> Row:
+    return {key: re.sub(r"\r$", "", case[key], flags=re.M) for key in ("input", "output")}
 
 
 def find_solution(profile: Profile, row: Row) -> tuple[str, str | None]:
     """Return the row's first solution that can be judged, and its language if the row names it; else ("", None)."""
     value = parse_structure(row.get(profile.solutions))
-    if isinstance(value, Mapping) and all(isinstance(value.get(key), list) for key in ("language", "solution")):
+    is_table = isinstance(value, Mapping) and all(isinstance(value.get(key), list) for key in ("language", "solution"))
+    if is_table:
         columns = zip(value["language"], value["solution"], strict=False)
         value = [{"language": declared, "solution": code} for declared, code in columns]
     solutions = value if isinstance(value, list) else [value]
@@ -262,7 +275,7 @@ ROW_FORMATS = (
 
 _TEST_FORMATS = (
     RowFormat("verl", has_fields("reward_model"), cases.read_reward_model),
-    RowFormat("a test case", lambda row: not has_fields("tests")(row) and cases.has_cases(row), cases.cases_in_the_row),
+    RowFormat("a test case", _has_cases_as_columns, cases.cases_in_the_row),
     RowFormat("inputs and outputs", _has_foreign_tests, _read_foreign_tests),
 )
 """Test formats that belong to no particular dataset."""

@@ -60,12 +60,11 @@ def _parse_object(value: Mapping[str, Any], name: str, starter: str, function: s
     nested_key = next((key for key in _NESTED_TEST_KEYS if value.get(key)), None)
     if nested_key:
         language = parse_language(str(value.get("language") or ""))
-        fields = parse_checks(
-            value[nested_key], f"{name}.{nested_key}", starter, value.get("fn_name") or function, rule
-        )
+        function = value.get("fn_name") or function
+        fields = parse_checks(value[nested_key], f"{name}.{nested_key}", starter, function, rule)
         return {"language": language, **fields} if language else fields
 
-    keys = next((pair for pair in _INPUT_OUTPUT_KEYS if all(key in value for key in pair)), None)
+    keys = next((pair for pair in _INPUT_OUTPUT_KEYS if set(pair).issubset(value)), None)
     is_single_case = keys and not any(isinstance(value[key], list) for key in keys)
     if is_single_case:
         return parse_checks([value], name, starter, function, rule)
@@ -244,12 +243,16 @@ def codeforces(row: Row) -> Row:
     for example in row.get("examples") or []:
         parts.append(f"Example\nInput\n{example['input']}\nOutput\n{example['output']}")
 
-    question = row["prompt"] or "\n\n".join(part.strip() for part in parts if part)
-    checker = row.get("generated_checker")
-    return {
-        "prompt": question.strip() if isinstance(question, str) else question,
-        "checker": {"language": "python", "code": checker, "protocol": "open-r1"} if checker else row.get("checker"),
-    }
+    question = row["prompt"]
+    if not question:
+        question = "\n\n".join(part.strip() for part in parts if part)
+    if isinstance(question, str):
+        question = question.strip()
+
+    checker = row.get("checker")
+    if row.get("generated_checker"):
+        checker = {"language": "python", "code": row["generated_checker"], "protocol": "open-r1"}
+    return {"prompt": question, "checker": checker}
 
 
 _SECTIONS = {"input_format": "Input", "output_format": "Output", "note": "Note"}
@@ -298,4 +301,7 @@ def has_cases(row: Row) -> bool:
 
 def _find_list_fields(row: Row) -> tuple[str, str] | None:
     """Return the names of the row's list of inputs and its list of outputs, if it has both."""
-    return next(((inputs, outputs) for inputs, outputs in _LIST_FIELDS if row.get(inputs) and row.get(outputs)), None)
+    for inputs, outputs in _LIST_FIELDS:
+        if row.get(inputs) and row.get(outputs):
+            return inputs, outputs
+    return None

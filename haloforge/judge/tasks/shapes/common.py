@@ -52,9 +52,9 @@ def parse_limits(row: Row) -> Row:
             limit = (limit.get("seconds") or 0) + (limit.get("nanos") or 0) / 1e9
         quantity = re.match(r"\s*(\d+(?:\.\d+)?)\s*([a-z]*)", str(limit or "").lower())
         if quantity and target_field not in row:
-            value = float(quantity[1]) * next(
-                (size for unit, size in _UNITS.items() if quantity[2].startswith(unit)), 1
-            )
+            number, unit = quantity.groups()
+            unit_size = next((size for prefix, size in _UNITS.items() if unit.startswith(prefix)), 1)
+            value = float(number) * unit_size
             changes |= {
                 target_field: max(value, LEAST_CPU_S) if target_field == "time_limit_s" else max(1, int(value)),
                 source_field: None,

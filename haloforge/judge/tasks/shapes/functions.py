@@ -270,8 +270,12 @@ def adapt_go_test(text: str) -> str:
         packages.add("reflect")
 
     # Go refuses an import that is not used.
-    used = [path for path in sorted(packages) if re.search(rf"\b{path.rpartition('/')[2]}\.", text + shim)]
-    imports = "import (\n" + "".join(f'\t"{path}"\n' for path in used) + ")\n"
+    imports = "import (\n"
+    for path in sorted(packages):
+        package_name = path.rpartition("/")[2]
+        if re.search(rf"\b{package_name}\.", text + shim):
+            imports += f'\t"{path}"\n'
+    imports += ")\n"
 
     package_clause = re.search(r"^package\s+\w+[ \t]*$", text, re.M)
     head = text[: package_clause.end()] if package_clause else "package main"

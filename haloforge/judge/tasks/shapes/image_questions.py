@@ -47,7 +47,9 @@ def _has_images(row: Row) -> bool:
 
 def gather_images(row: Row) -> Row:
     """Collect images from numbered fields (MMMU), from fields of other names, or from the parts of messages."""
-    images = [row[name] for name in _NUMBERED_IMAGE_FIELDS if row.get(name)] if "image_1" in row else []
+    images = []
+    if "image_1" in row:
+        images = [row[name] for name in _NUMBERED_IMAGE_FIELDS if row.get(name)]
     changes: Row = drop_fields(*_NUMBERED_IMAGE_FIELDS) if images else {}
 
     for name in ("prompt", *CONVERSATION_FIELDS):
@@ -236,7 +238,8 @@ def name_images(text: str, images: int) -> str:
 
     has_inner_marks = len(non_blank) > 1
     are_numbered = all(mark[1] for mark in marks)
-    if has_inner_marks and not are_numbered and images > 1 and images != len(marks):
+    needs_one_mark_each = has_inner_marks and not are_numbered and images > 1
+    if needs_one_mark_each and images != len(marks):
         raise BadInput(f"prompt has {len(marks)} of the mark {marks[0][0]} for {images} pictures; expected one each")
 
     parts = [texts[0]]

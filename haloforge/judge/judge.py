@@ -185,7 +185,8 @@ class Judge:
         """Parse rows into answers (empty without `completion`) and check their tasks. Raises BadInput, MissingTool."""
         plain_rows = [make_plain_row(row) for row in rows]
         texts = [row.pop("completion", "") for row in plain_rows]
-        if non_texts := [text for text in texts if not isinstance(text, str)]:
+        non_texts = [text for text in texts if not isinstance(text, str)]
+        if non_texts:
             raise BadInput(f"a completion is {shorten(non_texts[0])}; expected a text, or a list of messages")
 
         # Parse and check each distinct task only once.
@@ -194,7 +195,8 @@ class Judge:
         ]
         with self._lock:
             unparsed_rows = {key: row for key, row in zip(keys, plain_rows, strict=True) if key not in self._tasks}
-            if new_tasks := {key: self._read_task(row) for key, row in unparsed_rows.items()}:
+            new_tasks = {key: self._read_task(row) for key, row in unparsed_rows.items()}
+            if new_tasks:
                 if len(self._tasks) > MAX_REMEMBERED:
                     self._tasks = {key: self._tasks[key] for key in keys if key in self._tasks}
                 self.check([*new_tasks.values()])

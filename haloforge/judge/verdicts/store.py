@@ -57,7 +57,10 @@ def locate_store(mounts: Path) -> Path:
     """Return the cache's file. In a shared home each machine has its own, because SQLite's WAL needs shared memory."""
     folder = paths.home() / "cache"
     lines = mounts.read_text(errors="replace").splitlines() if mounts.exists() else []
-    file_system_at = {Path(mount_point): kind for _, mount_point, kind, *_ in (line.split(" ") for line in lines)}
+    file_system_at = {}
+    for line in lines:
+        _, mount_point, kind, *_ = line.split(" ")
+        file_system_at[Path(mount_point)] = kind
 
     parents = (folder / STORE_FILE).resolve().parents
     file_system = next((file_system_at[parent] for parent in parents if parent in file_system_at), "")

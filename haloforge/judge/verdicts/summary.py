@@ -55,12 +55,12 @@ def _find_code_line(result: VerifyResult, answer: str) -> dict[str, Any] | None:
 
     # The nth line with this text in the program is the nth in the answer, provided that both have equally many.
     text = program[number - 1]
-    answer_line_numbers = [
-        line_number for line_number, line in enumerate(answer.split("\n"), start=1) if line.strip() == text
-    ]
+    answer_lines = enumerate(answer.split("\n"), start=1)
+    answer_line_numbers = [line_number for line_number, line in answer_lines if line.strip() == text]
     if len(answer_line_numbers) != program.count(text):
         return None
-    return _describe_line("code", answer_line_numbers[program[: number - 1].count(text)], text)
+    occurrence = program[: number - 1].count(text)
+    return _describe_line("code", answer_line_numbers[occurrence], text)
 
 
 def _describe_line(where: str, number: int, text: str) -> dict[str, Any]:

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 
 
 def __getattr__(name: str) -> Any:
-    if name == "__all__" or not (name.startswith("_") or importlib.util.find_spec(f"{__name__}.{name}")):
+    is_private_or_submodule = name.startswith("_") or importlib.util.find_spec(f"{__name__}.{name}")
+    if name == "__all__" or not is_private_or_submodule:
         return getattr(importlib.import_module(f"{__name__}.registry"), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 

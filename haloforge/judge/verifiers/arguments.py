@@ -92,10 +92,14 @@ def _fits_plain_hint(value: Any, hint: Any) -> bool:
         return hint is bool and isinstance(value, bool)
     if origin is Sequence:  # a text is a sequence in Python
         (member_hint,) = typing.get_args(hint)
-        is_plain = member_hint in _TYPE_DESCRIPTIONS  # the constructor checks other members, with a better message
-        is_list = isinstance(value, Sequence) and not isinstance(value, str)
-        return is_list and all(_fits(member, member_hint) for member in value if is_plain)
-    return isinstance(value, int | float if hint is float else origin or hint)
+        if not isinstance(value, Sequence) or isinstance(value, str):
+            return False
+        if member_hint not in _TYPE_DESCRIPTIONS:
+            return True  # the constructor checks such members, with a better message
+        return all(_fits(member, member_hint) for member in value)
+    if hint is float:
+        return isinstance(value, int | float)
+    return isinstance(value, origin or hint)
 
 
 def describe_type(hint: Any) -> str:

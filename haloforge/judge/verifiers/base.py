@@ -386,8 +386,10 @@ def format_reasons(reasons: Mapping[str, str]) -> str:
 
 def refuse_answers(verifier: str, tasks: Sequence[Task]) -> None:
     """Raise BadInput if any task has an expected final answer instead of tests, which `verifier` cannot judge."""
-    if reasons := {task.id: "has right answers, and no tests" for task in tasks if task.solution}:
-        suitable_verifier = "auto" if any(p.solution and p.solution.metric == r.MATH for p in tasks) else "vision"
+    reasons = {task.id: "has right answers, and no tests" for task in tasks if task.solution}
+    if reasons:
+        metrics = {task.solution.metric for task in tasks if task.solution}
+        suitable_verifier = "auto" if r.MATH in metrics else "vision"
         raise BadInput(
             f"verifier {verifier} judges programs, and not final answers; use verifier {suitable_verifier} for "
             f"{format_reasons(reasons)}"

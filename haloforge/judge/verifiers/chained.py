@@ -13,6 +13,10 @@ from haloforge.judge.verifiers.base import Verifier, verdict
 from haloforge.judge.verifiers.functions import RewardVerifier
 
 
+def _is_weight(value: object) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool) and value >= 0
+
+
 class ChainedVerifier(Verifier):
     """The reward is the sum of weight × reward over the stages that ran; a stage that succeeds gives its whole weight.
 
@@ -45,7 +49,7 @@ class ChainedVerifier(Verifier):
         weights = [1 / len(stages)] * len(stages) if weights is None else list(weights)
         if len(weights) != len(stages):
             raise BadInput(f"chain has {len(stages)} stages and {len(weights)} weights; expected one for each")
-        are_numbers = all(isinstance(w, int | float) and not isinstance(w, bool) and w >= 0 for w in weights)
+        are_numbers = all(map(_is_weight, weights))
         if not are_numbers or not abs(sum(weights) - 1) <= 1e-6:  # `not <=` also rejects NaN
             raise BadInput(f"chain's weights are {weights}; expected numbers ≥ 0 that sum to 1")
 
@@ -60,8 +64,8 @@ class ChainedVerifier(Verifier):
 
         if isinstance(stage, Verifier):
             return stage
-        allowed_keys = {"type", "class", "args"}
-        if not isinstance(stage, Mapping) or not set(stage) <= allowed_keys or len(set(stage) & {"type", "class"}) != 1:
+        allowed_keys = ({"type"}, {"class"}, {"type", "args"}, {"class", "args"})
+        if not isinstance(stage, Mapping) or set(stage) not in allowed_keys:
             raise BadInput(f"stage {number + 1} of the chain is {stage!r}; expected {{type: NAME, args: {{…}}}}")
         if not isinstance(stage.get("args") or {}, Mapping):
             raise BadInput(f"stage {number + 1} of the chain: args is {stage['args']!r}; expected {{NAME: VALUE, …}}")
@@ -106,13 +110,17 @@ class ChainedVerifier(Verifier):
         stage_results = zip(self.stages, results, strict=False)
         summary = "; ".join(f"{stage.name}: {result.details}" for stage, result in stage_results)
         # If one stage only checked types or ran out of time, so did the chain.
-        metadata = {key: value for result in results for key, value in result.metadata.items()}
+        metadata: dict[str, Any] = {}
+        for result in results:
+            metadata.update(result.metadata)
+        metadata["stages"] = [result.status for result in results]
+
         return replace(
             best,
             reward=None if last.status in r.UNDECIDED else min(1.0, reward),
             details=f"stage {len(results)} of {len(self.stages)}: {summary}",
             error=last.error,
-            metadata=metadata | {"stages": [result.status for result in results]},
+            metadata=metadata,
             cpu_s=sum((result.cpu_s for result in results), 0.0),
             wall_s=sum((result.wall_s for result in results), 0.0),
             level=next((result.level for result in results if result.level != "ns"), "ns"),

@@ -231,12 +231,13 @@ def _build(checker: Checker, open_sandbox: OpenSandbox, mounts: tuple[str, ...])
     rows = {name: row for name, row in EVERY_LANGUAGE.items() if name != "python" and row.builds_one_file}
     row = rows.get(language)
     if language != "python" and (row is None or row.run is None):
-        return f"in {language}; use python, {', '.join(name for name, r in rows.items() if r.run)}"
+        runnable = [name for name in rows if rows[name].run]
+        return f"in {language}; use python, {', '.join(runnable)}"
 
     def attempt() -> _BuiltChecker | str:
-        return (
-            _build_with_toolchain(row, checker, open_sandbox, mounts) if row else _build_python(checker, open_sandbox)
-        )
+        if row:
+            return _build_with_toolchain(row, checker, open_sandbox, mounts)
+        return _build_python(checker, open_sandbox)
 
     built = attempt()
     if isinstance(built, str):  # the failure is cached, so first rule out a fault of the toolchain
@@ -251,8 +252,10 @@ def _build_with_toolchain(
 ) -> _BuiltChecker | str:
     assert row.run
     source = SOURCE_FILES[row.name]
-    headers = tuple(f"-I{folder}" for folder in mounts if os.path.isdir(folder)) if row.name in ("c", "cpp") else ()
-    build = row.build(Unit(source, {source: checker.code}, cflags=headers))
+    include_flags = []
+    if row.name in ("c", "cpp"):
+        include_flags = [f"-I{folder}" for folder in mounts if os.path.isdir(folder)]
+    build = row.build(Unit(source, {source: checker.code}, cflags=tuple(include_flags)))
     name = row.run[-1].removeprefix("./")
 
     with open_build_sandbox(row, build, {source: checker.code, **build.files}, open_sandbox, BUILD_LIMITS) as opened:
@@ -296,7 +299,8 @@ def _build_python(checker: Checker, open_sandbox: OpenSandbox) -> _BuiltChecker 
     name = SOURCE_FILES["python"]
     code = checker.code.encode("utf-8", "surrogatepass")
     with open_sandbox({name: code}, BUILD_LIMITS) as opened:
-        python = next((path for path in _pythons() if opened.run([path, "-I", "-S", "-c", ""]).ok), None)
+        working_pythons = (path for path in _pythons() if opened.run([path, "-I", "-S", "-c", ""]).ok)
+        python = next(working_pythons, None)
         if python is None:
             raise MissingTool(
                 f"a checker in python needs a Python that the sandbox can start; none of {', '.join(_pythons())} "

@@ -63,8 +63,10 @@ def names_users_own(kind: str, arguments: Mapping[str, Any]) -> bool:
     """Whether these settings name a user's class, as the verifier or as a stage of a chain. Nothing is imported."""
     if kind != "chain":
         return is_custom(kind)
-    stages = [stage for stage in arguments.get("stages") or () if isinstance(stage, Mapping)]
-    return any(names_users_own(_name_stage(stage), stage.get("args") or {}) for stage in stages)
+    for stage in arguments.get("stages") or ():
+        if isinstance(stage, Mapping) and names_users_own(_name_stage(stage), stage.get("args") or {}):
+            return True
+    return False
 
 
 def _name_stage(stage: Mapping[str, Any]) -> str:
@@ -159,7 +161,11 @@ def _name_module(file: Path) -> str:
         is_free = getattr(loaded, "__file__", None) == str(file)
     else:
         is_free = "." not in file.stem and file.stem not in sys.stdlib_module_names
-    return file.stem if is_free else f"{file.stem}_{hashlib.sha256(str(file).encode()).hexdigest()[:8]}"
+    if is_free:
+        return file.stem
+
+    path_digest = hashlib.sha256(str(file).encode()).hexdigest()
+    return f"{file.stem}_{path_digest[:8]}"
 
 
 def _find_file(place: str) -> Path:

@@ -58,7 +58,10 @@ class ExecutionVerifier(ProgramVerifier):
         return compare.find_rule(task, self.compare)
 
     def cases(self, task: Task) -> Sequence[Case] | None:
-        return task.cases or self.test_cases or (() if task.has_checks else None)
+        cases = task.cases or self.test_cases
+        if cases:
+            return cases
+        return () if task.has_checks else None
 
     def reward(self, status: str, passed: int, total: int) -> float | None:
         return rewards.execution(status, passed, total)

@@ -44,7 +44,9 @@ class HarnessSecret:
     def count_passed(self, stdout: bytes, total: int) -> int | None:
         """Return how many of `total` tests passed according to the proof in `stdout`, or None if there is no proof."""
         for passed in range(total, -1, -1):
-            if self.answer(passed) in stdout or (passed < total and self.answer(passed, self.failure_key) in stdout):
+            if self.answer(passed) in stdout:
+                return passed
+            if passed < total and self.answer(passed, self.failure_key) in stdout:
                 return passed
         return None
 

@@ -85,11 +85,12 @@ class LineRepairVerifier(Verifier):
             metadata["human_fix"] = split_tokens(code) == split_tokens(repair.human_fix)
 
         success = status == PASSED
+        error = "" if success else make_printable(messages)
         return VerifyResult(
             success=success,
             reward=float(success),
             details=details,
-            error=None if success else make_printable(messages) or None,
+            error=error or None,
             metadata=metadata,
             status=status,
             cpu_s=outcome.cpu_s,
@@ -170,7 +171,11 @@ def _compare_words(old: list[str], new: list[str], unknown_name: str | None) -> 
 def _list_changes(old: list[str], new: list[str]) -> list[tuple[list[str], list[str]]]:
     """Return what is removed and what is added at each place where two lists differ."""
     opcodes = SequenceMatcher(None, old, new, autojunk=False).get_opcodes()
-    return [(old[i1:i2], new[j1:j2]) for kind, i1, i2, j1, j2 in opcodes if kind != "equal"]
+    changes = []
+    for kind, old_start, old_end, new_start, new_end in opcodes:
+        if kind != "equal":
+            changes.append((old[old_start:old_end], new[new_start:new_end]))
+    return changes
 
 
 def find_unknown_name(compiler_error: str) -> str | None:

@@ -96,7 +96,8 @@ class RemoteMSVCVerifier(Verifier):
             raise BadInput(f"verifier msvc: user is {user!r}; expected a user's name (verifier.args.user, --user)")
         if isinstance(port, bool) or not isinstance(port, int) or not 0 < port < 65536:
             raise BadInput(f"verifier msvc: port is {port!r}; expected a number from 1 to 65535")
-        if isinstance(flags, str) or not all(isinstance(flag, str) and _FLAG.fullmatch(flag) for flag in flags):
+        are_single_words = all(isinstance(flag, str) and _FLAG.fullmatch(flag) for flag in flags)
+        if isinstance(flags, str) or not are_single_words:
             raise BadInput(f"verifier msvc: flags is {flags!r}; expected a list of single words such as /std:c++20")
         if warnings not in ("ignore", "penalise"):
             raise BadInput(f"warnings is {warnings!r}; expected ignore or penalise")
@@ -107,7 +108,8 @@ class RemoteMSVCVerifier(Verifier):
             raise BadInput("check_only runs nothing, so run has no effect; leave one of them out")
 
         self.max_workers = min(self.max_workers, 8)  # sshd allows ten sessions per connection
-        key_file, known_hosts_file = (os.path.expanduser(path) if path else None for path in (ssh_key, known_hosts))
+        key_file = os.path.expanduser(ssh_key) if ssh_key else None
+        known_hosts_file = os.path.expanduser(known_hosts) if known_hosts else None
         self.machine = WindowsMachine(host, user, port, key_file, known_hosts_file)
         self.check_only = check_only
         self.warn = warnings == "penalise"

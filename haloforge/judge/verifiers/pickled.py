@@ -171,7 +171,9 @@ def _list_own_modules(verifier: Any) -> list[ModuleType]:
     local_modules = []
     for name, module in list(sys.modules.items()):
         file = vars(module).get("__file__") if isinstance(module, ModuleType) else None
-        if not isinstance(file, str) or not file.endswith(".py") or module.__name__.partition(".")[0] == "haloforge":
+        if not isinstance(file, str) or not file.endswith(".py"):
+            continue
+        if module.__name__.partition(".")[0] == "haloforge":
             continue
         is_installed = {"site-packages", "dist-packages"} & {*Path(file).parts}
         is_standard = name.partition(".")[0] in sys.stdlib_module_names

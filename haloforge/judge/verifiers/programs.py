@@ -174,7 +174,8 @@ class ProgramVerifier(Verifier):
             program = assemble_answer(answer, language.name)
 
         cases = self.cases(task)
-        trial = _Trial(task, program, cases or (), total=len(cases or ()) or len(program.checks))
+        total = len(cases) if cases else len(program.checks)
+        trial = _Trial(task, program, cases or (), total=total)
         trial.metadata["language"] = program.language
 
         if not program.code.strip():
@@ -272,18 +273,24 @@ class ProgramVerifier(Verifier):
                 raise BadInput(f"prompt {task.id!r} has {flag_errors[-1]}")
 
             for language, row in rows.items():
-                reason = self.refusal(task, row)
-                if not reason and (task.has_checks or self.cases(task)) and row.here().run is None:
-                    cause = f", because {row.run[0]} is not installed" if row.run else ""
-                    reason = f"{task.tests_kind} tests in {language}; this machine can only build such programs{cause}"
-                if not reason and task.tests_kind in ("files", "append_main", "append_cfg_test"):
-                    test_inputs = (tuple(task.files.items()), task.code_path or "", task.cmd or "", task.tests)
-                    reason = _explain_no_harness(row, task.tests_kind, *test_inputs)
+                reason = self.refusal(task, row) or self._explain_untestable(task, language, row)
                 if reason:
                     raise BadInput(f"verifier {self.name} cannot judge prompt {task.id!r}, which has {reason}")
 
             if self.cases(task) is None:
                 raise BadInput(f"verifier {self.name} needs test cases, and prompt {task.id!r} has none; give it tests")
+
+    def _explain_untestable(self, task: Task, language: str, row: Language) -> str:
+        """Return why the task's tests cannot run in this language on this machine, or ""."""
+        must_run = task.has_checks or self.cases(task)
+        if must_run and row.here().run is None:
+            cause = f", because {row.run[0]} is not installed" if row.run else ""
+            return f"{task.tests_kind} tests in {language}; this machine can only build such programs{cause}"
+
+        if task.tests_kind not in ("files", "append_main", "append_cfg_test"):
+            return ""
+        files = tuple(task.files.items())
+        return _explain_no_harness(row, task.tests_kind, files, task.code_path or "", task.cmd or "", task.tests)
 
     def prepare(self, languages: Sequence[str] = ()) -> str:
         level = super().prepare(languages)
@@ -349,7 +356,11 @@ class ProgramVerifier(Verifier):
         if self.mounts or self.python_packages or not type(self).__module__.startswith("haloforge."):
             return None  # mounts, packages and a custom subclass can all change unnoticed
         rows = [row.here() for row in self.rows.values()]
-        tools = [tool for row in rows for tool in (*row.tools, *(row.run or ())[:1])]
+        tools: list[str] = []
+        for row in rows:
+            tools += row.tools
+            if row.run:
+                tools.append(row.run[0])
         tools += ["mold", "python3"]  # the linker, and the interpreter of checkers
         return {"level": self.level, "machine": platform.machine(), "tools": read_versions(tools)}
 
@@ -359,7 +370,8 @@ class ProgramVerifier(Verifier):
         harness = None
         trial.trust = "build"
         if program.tests_kind in language.kinds and language.drive and language.run:
-            harness = trial.harness = language.drive(program, trial.secret)
+            harness = language.drive(program, trial.secret)
+            trial.harness = harness
             trial.total = harness.total
             trial.trust = "in_process"
             trial.start_s = self._startup_times.get(harness.idle_tests, 0.0)

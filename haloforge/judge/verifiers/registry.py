@@ -154,14 +154,10 @@ def get_verifier(type: str, **args: Any) -> Verifier:
 
     is_builtin = kind.__module__.startswith("haloforge.")
     is_chain = kind is ChainedVerifier  # a chain forwards all arguments to its stages
-    args = {name: value for name, value in args.items() if is_chain or not is_dropped(name)}
-    unknown_names = [name for name in args if name not in parameters] if is_builtin and not is_chain else []
-    if unknown_names:
-        similar = difflib.get_close_matches(unknown_names[0], parameters, 1)
-        raise BadInput(
-            f"verifier {type} does not take {', '.join(map(repr, unknown_names))}"
-            f"{f'; did you mean {similar[0]!r}?' if similar else ''}; it takes {', '.join(sorted(parameters))}"
-        )
+    if not is_chain:
+        args = {name: value for name, value in args.items() if not is_dropped(name)}
+        if is_builtin:
+            _refuse_unknown_arguments(type, args, sorted(parameters))
     args = convert_arguments(type, kind, args)
 
     try:
@@ -177,6 +173,17 @@ def get_verifier(type: str, **args: Any) -> Verifier:
     if not hasattr(verifier, "max_workers"):
         raise BadInput(f"verifier {type}: its __init__ does not call super().__init__(); add the call")
     return verifier
+
+
+def _refuse_unknown_arguments(type: str, args: Mapping[str, Any], parameters: Sequence[str]) -> None:
+    unknown_names = [name for name in args if name not in parameters]
+    if not unknown_names:
+        return
+
+    similar = difflib.get_close_matches(unknown_names[0], parameters, 1)
+    hint = f"; did you mean {similar[0]!r}?" if similar else ""
+    unknown = ", ".join(map(repr, unknown_names))
+    raise BadInput(f"verifier {type} does not take {unknown}{hint}; it takes {', '.join(parameters)}")
 
 
 def kind_of(type: str) -> builtins.type[Verifier]:

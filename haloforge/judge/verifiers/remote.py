@@ -155,8 +155,11 @@ class WindowsMachine:
             settings["User"] = self.user
         if self.known_hosts:
             settings["UserKnownHostsFile"] = f'"{self.known_hosts}"'
-        key = ["-i", self.ssh_key, "-o", "IdentitiesOnly=yes"] if self.ssh_key else []
-        return [*key, *(word for name, value in settings.items() for word in ("-o", f"{name}={value}"))]
+
+        options = ["-i", self.ssh_key, "-o", "IdentitiesOnly=yes"] if self.ssh_key else []
+        for name, value in settings.items():
+            options += ["-o", f"{name}={value}"]
+        return options
 
     def _ensure_connected(self) -> None:
         """Connect if needed, and then remove the remote folders that were abandoned earlier. Raises SshFault."""

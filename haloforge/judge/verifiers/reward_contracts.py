@@ -99,12 +99,11 @@ class RewardFunction:
             offered = {VERL_KEYWORDS[name] if self.contract == "verl_batch" else name for name in _read_verl_row(task)}
             offered |= {"solution_str", "solution_strs"}
 
-        required = [
-            name
-            for name, parameter in inspect.signature(self.function).parameters.items()
-            if parameter.default is parameter.empty
-            and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
-        ]
+        required = []
+        for name, parameter in inspect.signature(self.function).parameters.items():
+            is_variadic = parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
+            if parameter.default is parameter.empty and not is_variadic:
+                required.append(name)
         return [name for name in required if name not in offered and name not in settings]
 
     def score(self, answers: Sequence[Answer], settings: Mapping[str, Any], is_chat: bool) -> list[Score]:
@@ -141,8 +140,10 @@ async def _gather(calls: Sequence[Awaitable[Any]]) -> list[Any]:
 def _make_trl_keywords(answers: Sequence[Answer], is_chat: bool, logged: list[dict[str, Any]]) -> dict[str, Any]:
     """Build the keywords that GRPOTrainer passes. Each sample gets its own copy of the row, in case it is mutated."""
     task = answers[0].task
-    columns = {name: value for name, value in task.metadata.items() if name not in ("prompt", "completion")}
-    keywords: dict[str, Any] = {name: [deepcopy(value) for _ in answers] for name, value in columns.items()}
+    keywords: dict[str, Any] = {}
+    for name, value in task.metadata.items():
+        if name not in ("prompt", "completion"):
+            keywords[name] = [deepcopy(value) for _ in answers]
 
     prompt = task.metadata.get("prompt") or task.text
     if is_chat:

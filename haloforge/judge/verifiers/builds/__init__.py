@@ -161,8 +161,15 @@ def run_in_sandbox(sandbox: Sandbox, argv: Sequence[str], stdin: bytes = b"", li
 
 def resolve_command(argv: Sequence[str]) -> list[str]:
     """Replace the tool's name in `argv` by its path; after `env`, also that of the next tool. Raises MissingTool."""
-    tool_at = {0} | {next(n for n, word in enumerate(argv) if n and "=" not in word)} if argv[0] == "env" else {0}
-    return [find_tool_path(word) if n in tool_at and _is_tool(word) else word for n, word in enumerate(argv)]
+    tool_indices = [0]
+    if argv[0] == "env":  # env NAME=VALUE … TOOL
+        tool_indices.append(next(index for index in range(1, len(argv)) if "=" not in argv[index]))
+
+    resolved = list(argv)
+    for index in tool_indices:
+        if _is_tool(argv[index]):
+            resolved[index] = find_tool_path(argv[index])
+    return resolved
 
 
 def _is_tool(word: str) -> bool:

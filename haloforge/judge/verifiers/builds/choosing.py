@@ -34,8 +34,12 @@ def apply_tests_language(answer: Answer, rows: Mapping[str, Language]) -> tuple[
     tags = {block.language for block in blocks if block.code and block.language is not None}
     family = list_family(task_language)
     if not names_language:
-        fenced_languages = [name for name in family if name in rows and rows[name].drive and tags & family == {name}]
-        language = fenced_languages[0] if fenced_languages and task.tests_kind == "append_main" else task_language
+        language = task_language
+        family_tags = tags & family
+        if task.tests_kind == "append_main" and len(family_tags) == 1:
+            (fenced_language,) = family_tags
+            if fenced_language in rows and rows[fenced_language].drive:
+                language = fenced_language
         answer = replace(answer, task=replace(task, language=language))
 
     are_all_foreign = all(tag and tag not in family for tag in tags)
@@ -49,8 +53,11 @@ def choose_row(found: str | None, answer: Answer, rows: Mapping[str, Language]) 
     """
     if found and found in rows:
         return rows[found].here()
-    if not answer.task.names_language and (found is None or is_guessed(answer) or len(rows) == 1):
-        return (rows.get("cpp") or next(iter(rows.values()))).here()
+    if answer.task.names_language:
+        return None
+    if found is None or is_guessed(answer) or len(rows) == 1:
+        fallback = rows.get("cpp") or next(iter(rows.values()))
+        return fallback.here()
     return None
 
 
@@ -68,6 +75,7 @@ def explain_unjudged_choice(row: Language | None, answer: Answer, rows: Mapping[
         return f"but this verifier knows only {', '.join(rows)}"
     if row.name in ("c", "cpp") or len(rows) == 1:  # these tools were checked before the run
         return ""
-    if missing_tools := [tool for tool in row.tools if not has_tool(tool)]:
+    missing_tools = [tool for tool in row.tools if not has_tool(tool)]
+    if missing_tools:
         return f"but {missing_tools[0]} is not installed"
     return "which this machine cannot run" if answer.task.has_checks and row.run is None else ""

@@ -78,11 +78,16 @@ class CompileServerPool:
 
 
 def _ask(server: Sandbox, arguments: Sequence[str], files: Mapping[str, str], limit_s: float) -> Compiled | None:
-    fields = [str(len(arguments)), *arguments, *(part for item in files.items() for part in item)]
+    fields = [str(len(arguments)), *arguments]
+    for path, source in files.items():
+        fields += [path, source]
     reply = server.ask(b"".join(map(_pack_field, fields)), limit_s, MAX_ANSWER_BYTES)
+
     microseconds, error, *file_fields = _unpack_fields(reply)
+    if not error and not file_fields:
+        return None
     outputs = {name.decode(): content for name, content in zip(file_fields[::2], file_fields[1::2], strict=True)}
-    return Compiled(outputs, error.decode(errors="replace"), int(microseconds) / 1e6) if error or file_fields else None
+    return Compiled(outputs, error.decode(errors="replace"), int(microseconds) / 1e6)
 
 
 def _pack_field(text: str) -> bytes:

@@ -50,7 +50,8 @@ class MathVerifier(Verifier):
 
     def check(self, prompts: Sequence[Task]) -> None:
         """Raises BadInput if an expected formula is broken, MissingTool without math-verify."""
-        if reasons := {task.id: "has no expected answer" for task in prompts if not has_final_answer(task)}:
+        reasons = {task.id: "has no expected answer" for task in prompts if not has_final_answer(task)}
+        if reasons:
             raise BadInput(f"verifier math cannot judge {format_reasons(reasons)}; auto takes programs too")
 
         formulas = [(task.id, formula) for task in prompts for formula in _list_formulas(task)]

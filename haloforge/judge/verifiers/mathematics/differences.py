@@ -68,8 +68,10 @@ def _is_reordered(given: str, expected: str) -> bool:
     """
     given_words = given.split()
     expected_words = expected.split()
-    is_sequence = all(word.isalnum() for word in expected_words) and any(word[1:].isalpha() for word in expected_words)
-    return is_sequence and given_words != expected_words and sorted(given_words) == sorted(expected_words)
+    if given_words == expected_words or not all(map(str.isalnum, expected_words)):
+        return False
+    has_word = any(word[1:].isalpha() for word in expected_words)
+    return has_word and sorted(given_words) == sorted(expected_words)
 
 
 def _can_be_reduced(given: str) -> bool:

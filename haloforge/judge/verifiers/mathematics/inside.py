@@ -64,8 +64,10 @@ def parse_answer(text: str, is_marked: bool, question: str) -> list[Any]:
         return [sympy.Integer(_NUMBER_WORDS.index(text.strip(". ").lower()))]
 
     # Pick the sentence with the result, and drop its explanation. "It is not 5" gives no result.
-    sentences = [part for part in _SENTENCE_END.split(text) if re.search(r"[\d$\\π]", part)] or [text]
-    sentence = sentences[0 if is_marked else -1]
+    sentences = [part for part in _SENTENCE_END.split(text) if re.search(r"[\d$\\π]", part)]
+    sentence = text
+    if sentences:
+        sentence = sentences[0] if is_marked else sentences[-1]
     claim, *reason = _REASON.split(sentence, maxsplit=1)
     if re.search(r"[\d$\\π]", claim):
         sentence = claim
@@ -127,7 +129,12 @@ def _hide_given_numbers(sentence: str, question: str) -> str:
     question_numbers = {number.replace(",", "") for number in _NUMBER.findall(question)}
     if re.search(r"\$|\\[(\[]", sentence):
         return sentence
-    masked = _NUMBER.sub(lambda match: "some" if match[0].replace(",", "") in question_numbers else match[0], sentence)
+
+    def hide(number: re.Match[str]) -> str:
+        is_given = number[0].replace(",", "") in question_numbers
+        return "some" if is_given else number[0]
+
+    masked = _NUMBER.sub(hide, sentence)
     return masked if re.search(r"\d", masked) else sentence
 
 
@@ -145,7 +152,8 @@ def is_right(answer: str, expected: str, is_marked: bool = True, question: str =
         # math-verify would drop the t of 3t as a unit
         answer, expected = (_LAST_VARIABLE.sub(r"{\g<0>}", side) for side in (answer, expected))
     gold = parse_formula(expected)
-    if is_ordered and gold and isinstance(gold[0], sympy.FiniteSet) and not _ALTERNATIVE.search(answer):
+    expects_list = gold and isinstance(gold[0], sympy.FiniteSet)
+    if is_ordered and expects_list and not _ALTERNATIVE.search(answer):
         return any(_equals_in_order(gold[0], parsed) for parsed in parse_answer(answer, is_marked, question))
 
     offers = [offer.strip(" ,;(") for offer in _ALTERNATIVE.split(answer) if re.search(r"\d", offer)]
@@ -167,11 +175,15 @@ def _equals(expected: list[Any], readings: list[Any]) -> bool:
     # Without their names, only the order tells the values apart.
     if expected and _names_several_unknowns(expected[0]):
         readings = [reading for reading in readings if _has_names(reading) or _equals_in_order(expected[0], reading)]
-    return verify(expected, readings, timeout_seconds=None) or any(
-        isinstance(reading, sympy.FiniteSet)
-        and all(verify(expected, member, timeout_seconds=None) for member in reading.args)
-        for reading in readings
-    )
+    if verify(expected, readings, timeout_seconds=None):
+        return True
+
+    lists = [reading.args for reading in readings if isinstance(reading, sympy.FiniteSet)]
+    return any(_equals_each(expected, members) for members in lists)
+
+
+def _equals_each(expected: list[Any], members: tuple[Any, ...]) -> bool:
+    return all(verify(expected, member, timeout_seconds=None) for member in members)
 
 
 def _names_several_unknowns(value: Any) -> bool:
@@ -189,9 +201,9 @@ def _has_names(value: Any) -> bool:
 def _equals_in_order(expected: Any, answer: Any) -> bool:
     expected_members = _list_members(expected)
     answer_members = _list_members(answer)
-    return len(expected_members) == len(answer_members) and all(
-        verify(*pair, timeout_seconds=None) for pair in zip(expected_members, answer_members, strict=True)
-    )
+    if len(expected_members) != len(answer_members):
+        return False
+    return all(verify(*pair, timeout_seconds=None) for pair in zip(expected_members, answer_members, strict=True))
 
 
 def _repeats(answer: Any, expected: list[Any]) -> bool:
@@ -220,10 +232,10 @@ def _equal_relatively(first: Any, second: Any, *precision: int) -> bool:
 
     percentages = [grader.get_pct_val(side, None) for side in (first, second)]
     if percentages.count(None) == 1:  # the answer to "what percentage?" may lack its sign
-        plain_values = [
-            side if number is None else number for side, number in zip((first, second), percentages, strict=True)
-        ]
-        if _equal_relatively(*plain_values, *precision):
+        first_percent, second_percent = percentages
+        plain_first = first if first_percent is None else first_percent
+        plain_second = second if second_percent is None else second_percent
+        if _equal_relatively(plain_first, plain_second, *precision):
             return True
 
     has_decimals = first.has(sympy.Float) or second.has(sympy.Float)
@@ -256,10 +268,11 @@ def _equal_relations(first: Any, second: Any, *precision: int) -> bool:
     """
     if not (isinstance(first, sympy.Eq) and isinstance(second, sympy.Eq)) or first.free_symbols:
         return _are_equivalent(first, second, *precision)
-    return any(
-        grader.sympy_expr_eq(first.lhs, left, *precision) and grader.sympy_expr_eq(first.rhs, right, *precision)
-        for left, right in (second.args, second.args[::-1])
-    )
+
+    def has_sides(left: Any, right: Any) -> bool:
+        return grader.sympy_expr_eq(first.lhs, left, *precision) and grader.sympy_expr_eq(first.rhs, right, *precision)
+
+    return bool(has_sides(second.lhs, second.rhs) or has_sides(second.rhs, second.lhs))
 
 
 def _have_same_solutions(first: Any, second: Any, *precision: int) -> bool:

@@ -44,21 +44,33 @@ def convert_to_latex(text: str) -> str:
 
     # Python: np.pi → pi, 1./3 → 1/3, 2**3 → 2^{3}, x^12 → x^{12}.
     text = re.sub(r"\b(?:np|math)\.(?=[a-z])|(?<=\d)\.(?=/)", "", text)
-    text = re.sub(r"(?<=[\w)])\*\*(-?\d+|(?=[a-z(]))", lambda match: f"^{{{match[1]}}}" if match[1] else "^", text)
+    text = re.sub(r"(?<=[\w)])\*\*(-?\d+|(?=[a-z(]))", _write_power, text)
     text = re.sub(r"\^(-\d+|\d{2,}(?![\d.]))", r"^{\1}", text)
 
     # Numbers: 3 x 10^8 → 3 \times 10^8, 12 000 → 12000, 3.2e7 → {3.2 \times 10^{7}}.
     text = re.sub(r"(?<=\d) ?x ?(?=10\^)", r" \\times ", text)
     text = re.sub(r"(?<=\d)(?:\\[,; ]| )(?=\d{3}(?![\d/]))", "", text)
-    text = _SCIENTIFIC.sub(lambda match: rf"{{{match[1].rstrip('.')} \times 10^{{{int(match[2])}}}}}", text)
+    text = _SCIENTIFIC.sub(_write_scientific, text)
 
     # Commands: sin → \sin, <= → \le, sqrt(x+1) → \sqrt{x+1}.
     text = _BARE_COMMAND_NAME.sub(r"\\\1 ", text.replace("<=", r"\le ").replace(">=", r"\ge "))
     while match := _ROOT.search(text):
         end = match.end() if match[2] else _find_end_of_group(text, match.end())
         command = r"\sqrt[3]" if match[1] == "∛" else r"\sqrt"
-        text = f"{text[: match.start()]}{command}{{{match[2] or text[match.end() + 1 : end - 1]}}}{text[end:]}"
+        radicand = match[2] or text[match.end() + 1 : end - 1]
+        text = text[: match.start()] + command + "{" + radicand + "}" + text[end:]
     return text.strip()
+
+
+def _write_power(match: re.Match[str]) -> str:
+    exponent = match[1]
+    return "^{" + exponent + "}" if exponent else "^"
+
+
+def _write_scientific(match: re.Match[str]) -> str:
+    mantissa = match[1].rstrip(".")
+    exponent = int(match[2])
+    return rf"{{{mantissa} \times 10^{{{exponent}}}}}"
 
 
 def _write_fraction(match: re.Match[str]) -> str:

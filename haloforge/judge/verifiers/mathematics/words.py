@@ -71,7 +71,8 @@ def find_last_line(text: str, needs_mathematics: bool) -> str:
     if explained := _EXPLAINED.match(text):
         return remove_markup(explained[1])
 
-    lines = [line.rstrip() for line in _PLEASANTRY.sub("", text).split("\n") if re.search(r"[\w$\]]", line)]
+    text = _PLEASANTRY.sub("", text)
+    lines = [line.rstrip() for line in text.split("\n") if re.search(r"[\w$\]]", line)]
     if needs_mathematics:
         lines = _cut_after_mathematics(lines)
     text = "\n".join(lines)
@@ -177,7 +178,9 @@ def _find_choice_in_sentence(sentence: str) -> str:
 
 def _list_named(folded: str, options: Mapping[str, str]) -> list[str]:
     """List the letters of the options whose text, after `fold`, equals `folded`."""
-    return [letter for letter, text in options.items() if folded and fold(text) == folded]
+    if not folded:
+        return []
+    return [letter for letter, text in options.items() if fold(text) == folded]
 
 
 def remove_styles(text: str) -> str:

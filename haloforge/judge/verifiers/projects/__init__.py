@@ -3,6 +3,7 @@
     verifier.py          turns an answer into a verdict, which is `violation` if the answer tampers with the tests
     placing.py           inserts the answer (blocks.py) and its helpers (helpers.py) into its function; text only
     stored.py            the project archive beside the tasks: files, environments, tests and their line coverage
+    layout.py            a project's parts, sources and tests; manifests.py finds its root and its members
     rechecking.py        finds the tests that still pass after an environment has changed
     suites/              how the tests of each language are built and run
     workspace.py         a sandbox that holds a copy of the project for many verdicts

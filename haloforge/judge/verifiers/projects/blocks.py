@@ -65,12 +65,14 @@ def choose_code(reply: str, task: Task, source: str, find_body: Callable[[str], 
     for block in blocks:
         all_lines += squeeze_lines(block.code, site.language)
     best = max(reversed(blocks), key=lambda block: site.rank(block, all_lines))
-    return best.code, [block.code for block in blocks if block is not best and block.fenced]
+    others = [block.code for block in blocks if block is not best and block.fenced]
+    return best.code, others
 
 
 def _apply_diff(diff: str) -> str:
     """Return the new side of a diff."""
-    return "\n".join(line[1:] for line in diff.split("\n") if line[:1] in "+ " and not line.startswith("+++"))
+    lines = [line for line in diff.split("\n") if not line.startswith("+++")]
+    return "\n".join(line[1:] for line in lines if line[:1] in "+ ")
 
 
 class _Site:
@@ -94,7 +96,8 @@ class _Site:
 
         first_line = lines[gap_start - 1]
         self.margin = first_line.removesuffix(first_line.lstrip())
-        self.bug = "\n".join(line for line in task.text.split("\n") if line.endswith(("  # BUG", "  // BUG")))
+        bug_lines = [line for line in task.text.split("\n") if line.endswith(("  # BUG", "  // BUG"))]
+        self.bug = "\n".join(bug_lines)
 
     @cached_property
     def variables(self) -> set[str]:
@@ -148,9 +151,10 @@ class _Site:
 
             if begins_statement and self._is_prose(line, text):
                 blocks.append(Block("\n".join(lines[start:index]), ""))
-                inline = line.split("`")[1:-1:2]
-                inline = [code for code in inline if not code.isidentifier() or code == text.strip("`. \n")]
-                blocks += [Block(code, "", fenced=False) for code in inline]
+                for code in line.split("`")[1:-1:2]:
+                    is_mention = code.isidentifier() and code != text.strip("`. \n")
+                    if not is_mention:
+                        blocks.append(Block(code, "", fenced=False))
                 start = index + 1
 
         blocks.append(Block("\n".join(lines[start:]), ""))

@@ -58,9 +58,13 @@ def list_project_files(folder: Path) -> ProjectFiles:
         raise _refuse(folder, has=f"{total >> 20} MB", most=f"{MAX_PROJECT_BYTES >> 20} MB", sizes=sizes)
 
     # A link is copied only if it leads to a copied file, or to a folder of one.
-    targets = {str(folder / str(path)) for name in files for path in (name, *PurePosixPath(name).parents)}
-    links = [name for name in names if (folder / name).is_symlink() and os.path.realpath(folder / name) in targets]
-    return ProjectFiles(sorted([*files, *links]), git_files.ignored)
+    targets = set()
+    for name in files:
+        targets.add(str(folder / name))
+        targets.update(str(folder / parent) for parent in PurePosixPath(name).parents)
+    links = [name for name in names if (folder / name).is_symlink()]
+    inner_links = [name for name in links if os.path.realpath(folder / name) in targets]
+    return ProjectFiles(sorted(files + inner_links), git_files.ignored)
 
 
 def _select_untracked(folder: Path, untracked: list[str]) -> list[str]:
@@ -75,9 +79,8 @@ def _select_untracked(folder: Path, untracked: list[str]) -> list[str]:
         has_marker = any((path / marker).exists() for marker in _NON_SOURCE_MARKERS)
         return is_build_output or has_marker or is_left_out(subfolder.parent)
 
-    return [
-        name for name in untracked if not _SECRET_FILE.fullmatch(name) and not is_left_out(PurePosixPath(name).parent)
-    ]
+    without_secrets = [name for name in untracked if not _SECRET_FILE.fullmatch(name)]
+    return [name for name in without_secrets if not is_left_out(PurePosixPath(name).parent)]
 
 
 def _is_package(folder: Path) -> bool:
@@ -170,9 +173,8 @@ def _refuse(folder: Path, has: str, most: str, sizes: dict[str, int]) -> BadInpu
     size_by_top_folder: Counter[str] = Counter()
     for name, size in sizes.items():
         size_by_top_folder[name.partition("/")[0]] += size
-    largest = ", ".join(
-        f"{name} ({size / size_by_top_folder.total():.0%})" for name, size in size_by_top_folder.most_common(3)
-    )
+    total = size_by_top_folder.total()
+    largest = ", ".join(f"{name} ({size / total:.0%})" for name, size in size_by_top_folder.most_common(3))
     return BadInput(
         f"{folder} has {has} that git does not ignore, and at most {most} are taken; most is in {largest}. Name what "
         "the tests do not need in .gitignore, or mine a copy without it"

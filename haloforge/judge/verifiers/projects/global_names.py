@@ -35,16 +35,21 @@ def count_global_uses(root: Node, name: str) -> int:
     def is_declared(node: Node) -> bool:
         return any(node.start_byte in scope and text == node.text for text, scope in declared)
 
-    def is_global(node: Node, position: str) -> bool:
+    def is_global(use: _Visit) -> bool:
+        node = use.node
+        if use.is_in_path or not node.is_named:
+            return True
+
         dot = node.prev_sibling
         owner = dot.prev_sibling if dot and dot.text in (b".", b"?.") else None
         if owner:
             return owner.type in ("identifier", "package_identifier") and not is_declared(owner)
-        is_key = node.type in ("property_identifier", "field_identifier") or position == "keyed_element.key"
-        return not (is_key or node.type.endswith(("_content", "_fragment")) or is_declared(node))
 
-    uses = (leaf for leaf in leaves if leaf.node.text == name.encode())
-    return sum(use.is_in_path or not use.node.is_named or is_global(use.node, use.position) for use in uses)
+        is_key = node.type in ("property_identifier", "field_identifier") or use.position == "keyed_element.key"
+        is_in_string = node.type.endswith(("_content", "_fragment"))
+        return not (is_key or is_in_string or is_declared(node))
+
+    return sum(is_global(leaf) for leaf in leaves if leaf.node.text == name.encode())
 
 
 def _list_leaves(root: Node) -> Iterator[_Visit]:

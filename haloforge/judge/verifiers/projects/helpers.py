@@ -98,10 +98,17 @@ def choose_helpers(codes: list[str], body: str, head: str, name: str, source: st
     # Keep those that the body uses, directly or through other helpers.
     used_names = find_identifiers(body_mask)
     if language == "rust":  # a trait is used without being named
-        used_names |= {bound for piece in candidates.values() if piece.kind == "import" for bound in piece.names}
+        for piece in candidates.values():
+            if piece.kind == "import":
+                used_names |= piece.names
+
+    def list_used() -> list[Piece]:
+        return [piece for names, piece in candidates.items() if names & used_names]
+
     for _ in range(_HELPER_DEPTH):
-        used_names |= {used for names, piece in candidates.items() if names & used_names for used in piece.uses}
-    return [piece for names, piece in candidates.items() if names & used_names]
+        for piece in list_used():
+            used_names |= piece.uses
+    return list_used()
 
 
 def _may_be_helper(piece: Piece, body: str, function_name: str, language: str) -> bool:
@@ -187,6 +194,7 @@ def _find_new_methods(code: str, source: str) -> dict[str, _Method]:
         name, receiver = head.groups()
         is_called = re.search(rf"\b(?:self|cls)\.{name}\(", code)
         if is_called and not re.search(rf"\b{name}\b", source):
-            end = next((later for later, depth in indents.items() if later > start and depth <= indent), len(lines))
+            statements_after = (index for index, depth in indents.items() if index > start and depth <= indent)
+            end = next(statements_after, len(lines))
             methods[name] = _Method(receiver, shift_code("\n".join(lines[start:end]), "", "python"))
     return methods

@@ -1,28 +1,22 @@
-"""A folder's layout: its project root, its "parts" (subprojects with their own tests), and their languages.
+"""Tells from the paths of a project's files its "parts" (subprojects with their own tests), sources and tests.
 
-The members of a workspace are those that the manifests of uv, npm, yarn and pnpm name.
+manifests.py finds the project's root and members on disk; other packages import its names from here.
 """
 
 from __future__ import annotations
 
-import json
 import re
-import tomllib
 from collections import Counter
 from collections.abc import Collection, Iterator
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
 from posixpath import basename, dirname, splitext
-from typing import Any
 
-import yaml
-
-from haloforge.core.errors import BadInput
-from haloforge.core.texts import read_text
 from haloforge.judge.languages import MINED, get_title, list_family
+from haloforge.judge.verifiers.projects.manifests import MANIFESTS as MANIFESTS
+from haloforge.judge.verifiers.projects.manifests import find_root as find_root
+from haloforge.judge.verifiers.projects.manifests import list_members as list_members
 
 SUFFIXES = {name: tuple(mining.grammar.parsers) for name, mining in MINED.items()}
-MANIFESTS = {file: name for name, mining in reversed(MINED.items()) for file in mining.manifests}
-"""Manifest file name → the first language that uses it. The sources decide within a family, such as JS and TS."""
 OTHER_LANGUAGES = {
     ".c": "C", ".cc": "C++", ".cpp": "C++", ".cs": "C#", ".dart": "Dart", ".ex": "Elixir", ".hs": "Haskell",
     ".java": "Java", ".jl": "Julia", ".kt": "Kotlin", ".lua": "Lua", ".php": "PHP", ".R": "R", ".rb": "Ruby",
@@ -38,42 +32,6 @@ _TEST_SUPPORT_PATH = re.compile(r"(?:^|/)(?:(?:tests?|testdata|spec|__tests__|__
 _NO_SOURCE = {
     name: re.compile(rf"(?:.*/)?(?:{_AUXILIARY_FOLDER}/.*|{mining.other_files})") for name, mining in MINED.items()
 }
-_PARSERS: dict[str, Any] = {".toml": tomllib.loads, ".json": json.loads, ".yaml": yaml.safe_load}
-
-
-def find_root(folder: Path) -> Path:
-    """Return the root of the project that has this folder as a package or workspace member, else the folder."""
-    if (folder / "Cargo.toml").exists():
-        return _find_cargo_workspace(folder) or folder
-    if (folder / ".git").exists():
-        return folder
-    if _has_manifest(folder):
-        return find_workspace(folder) or folder
-
-    # A folder of Rust or Go sources belongs to the nearest manifest above it.
-    for pattern, manifest in (("*.rs", "Cargo.toml"), ("*.go", "go.mod")):
-        if any(folder.glob(pattern)):
-            for parent in folder.parents:
-                if (parent / manifest).exists():
-                    return find_root(parent)
-
-    # A Python package lies beside its manifest, or in src/.
-    top = next(parent for parent in (folder, *folder.parents) if not (parent / "__init__.py").exists())
-    if top.name == "src":
-        top = top.parent
-    return top if _has_manifest(top) else folder
-
-
-def _has_manifest(folder: Path) -> bool:
-    return any((folder / name).exists() for name in MANIFESTS)
-
-
-def _find_cargo_workspace(folder: Path) -> Path | None:
-    for parent in (folder, *folder.parents):
-        manifest = parent / "Cargo.toml"
-        if manifest.exists() and re.search(rb"^\[workspace[].]", manifest.read_bytes(), re.M):
-            return parent
-    return None
 
 
 def find_parts(names: Collection[str], members: Collection[str] = ()) -> list[tuple[str, str]]:
@@ -110,17 +68,25 @@ def _find_folders_without_manifest(names: Collection[str], language: str) -> lis
     if language != "python":
         return ["."]
 
-    apps = {dirname(name) or "." for name in names if basename(name) in _PYTHON_APP_MARKERS}
-    tested_apps = [app for app in apps if any(is_inside(test, app) for test in tests)]
+    markers = [name for name in names if basename(name) in _PYTHON_APP_MARKERS]
+    apps = {dirname(marker) or "." for marker in markers}
+    tested_apps = [app for app in apps if _contains_any(app, tests)]
     # A folder such as docs/ has requirements too, but no file in it would count as a source.
-    return [app for app in tested_apps if is_source(f"{app}/a.py", language)] or ["."]
+    source_apps = [app for app in tested_apps if is_source(f"{app}/a.py", language)]
+    return source_apps or ["."]
+
+
+def _contains_any(folder: str, names: Collection[str]) -> bool:
+    return any(is_inside(name, folder) for name in names)
 
 
 def _add_members(parts: set[tuple[str, str]], names: Collection[str], members: Collection[str]) -> set[tuple[str, str]]:
     """Add members with tests as parts. The top folder stays a part only if it has other tests."""
 
     def list_tests(language: str) -> list[str]:
-        suffixes = tuple(suffix for relative in list_family(language) for suffix in SUFFIXES.get(relative, ()))
+        suffixes: tuple[str, ...] = ()
+        for relative in list_family(language):
+            suffixes += SUFFIXES.get(relative, ())
         return [name for name in names if name.endswith(suffixes) and belongs_to_tests(name)]
 
     tested_members = set()
@@ -129,7 +95,7 @@ def _add_members(parts: set[tuple[str, str]], names: Collection[str], members: C
             continue
         folder = dirname(manifest)
         for language in _choose_language(manifest, names):
-            if any(is_inside(test, folder) for test in list_tests(language)):
+            if _contains_any(folder, list_tests(language)):
                 tested_members.add((folder, language))
 
     def members_have_all_tests(language: str) -> bool:
@@ -138,9 +104,8 @@ def _add_members(parts: set[tuple[str, str]], names: Collection[str], members: C
             return False
         return all(any(is_inside(test, member) for member in folders) for test in list_tests(language))
 
-    without_own_tests = {
-        (folder, language) for folder, language in parts if folder == "." and members_have_all_tests(language)
-    }
+    top_languages = [language for folder, language in parts if folder == "."]
+    without_own_tests = {(".", language) for language in top_languages if members_have_all_tests(language)}
     return tested_members | (parts - without_own_tests)
 
 
@@ -152,23 +117,26 @@ def _choose_language(manifest: str, names: Collection[str]) -> list[str]:
 
     folder = dirname(manifest) or "."
     paths = [name.removeprefix(f"{folder}/") for name in names if is_inside(name, folder)]
-    counts = Counter(language for path in paths for language in candidates if is_source(path, language))
+    counts: Counter[str] = Counter()
+    for path in paths:
+        counts.update(language for language in candidates if is_source(path, language))
     return [language for language, _ in counts.most_common(1)]
 
 
 def list_other_parts(names: Collection[str]) -> Iterator[str]:
     """Yield a label for each of the folders with a project in a language that is not mined."""
-    manifests = [name for name in names if basename(name) in _OTHER_MANIFESTS and not _IN_AUXILIARY_FOLDER.search(name)]
-    folders = {dirname(manifest) for manifest in manifests}
+    manifests = [name for name in names if basename(name) in _OTHER_MANIFESTS]
+    folders = {dirname(manifest) for manifest in manifests if not _IN_AUXILIARY_FOLDER.search(manifest)}
 
     for folder in sorted(folders):
         is_nested = any(is_inside(folder, other or ".") for other in folders - {folder})
         if is_nested:
             continue
-        counts = count_languages([name for name in names if is_inside(name, folder or ".")])
+        path = folder or "."
+        counts = count_languages([name for name in names if is_inside(name, path)])
         languages = [title for title, _ in counts.most_common() if title in OTHER_LANGUAGES.values()]
         if languages:
-            yield f"{folder or '.'} ({languages[0]})"
+            yield f"{path} ({languages[0]})"
 
 
 def count_languages(names: Collection[str]) -> Counter[str]:
@@ -198,61 +166,3 @@ def belongs_to_tests(name: str) -> bool:
 def is_source(name: str, language: str) -> bool:
     """Whether tasks may be mined from a file. `name` is its path within its part."""
     return name.endswith(SUFFIXES[language]) and not is_test_file(name) and not _NO_SOURCE[language].fullmatch(name)
-
-
-def list_members(root: Path) -> list[str]:
-    """List the relative paths of the members' manifests; none if the workspace's manifest cannot be read."""
-    uv_table = ("tool", "uv", "workspace")
-    uv_patterns = _read_list(root / "pyproject.toml", *uv_table, "members")
-    uv_patterns += [f"!{pattern}" for pattern in _read_list(root / "pyproject.toml", *uv_table, "exclude")]
-
-    node_patterns = [
-        *_read_list(root / "pnpm-workspace.yaml", "packages"),
-        *_read_list(root / "package.json", "workspaces"),
-        *_read_list(root / "package.json", "workspaces", "packages"),  # yarn's form
-    ]
-    return sorted(_match(root, uv_patterns, "pyproject.toml") | _match(root, node_patterns, "package.json"))
-
-
-def find_workspace(folder: Path) -> Path | None:
-    """Return the top folder of the workspace that has this folder as a member."""
-    for parent in folder.parents:
-        if any((parent / manifest).parent == folder for manifest in list_members(parent)):
-            return parent
-        if (parent / ".git").exists():
-            break
-    return None
-
-
-def _read_list(file: Path, *keys: str) -> list[str]:
-    """Return the strings of the list under these nested keys of a manifest; none if there is no such list."""
-    try:
-        value = _PARSERS[file.suffix](read_text(file, "manifest")) if file.is_file() else None
-    except (OSError, ValueError, BadInput, yaml.YAMLError):
-        return []
-
-    for key in keys:
-        value = value.get(key) if isinstance(value, dict) else None
-    if not isinstance(value, list):
-        return []
-    return [entry for entry in value if isinstance(entry, str)]
-
-
-def _match(root: Path, patterns: list[str], manifest: str) -> set[str]:
-    """Return the manifests in the folders that match `patterns`; a pattern that begins with ! excludes."""
-
-    def find(pattern: str) -> set[str]:
-        components = [component for component in pattern.split("/") if component not in ("", ".")]
-        is_malformed = any("**" in component and component != "**" for component in components)  # glob would raise
-        if not components or ".." in components or is_malformed:
-            return set()
-        return {file.relative_to(root).as_posix() for file in root.glob("/".join([*components, manifest]))}
-
-    included: set[str] = set()
-    excluded: set[str] = set()
-    for pattern in patterns:
-        if pattern.startswith("!"):
-            excluded |= find(pattern.removeprefix("!"))
-        else:
-            included |= find(pattern)
-    return {name for name in included - excluded if "node_modules/" not in name}

@@ -153,7 +153,12 @@ def _split_imports(code: str, language: str) -> tuple[str, str]:
     """Split code into its leading unindented imports and the lines below them."""
     lines = code.split("\n")
     statements = measure_statements(code, language)
-    code_start = next((index for index, indent in statements.items() if indent or not IMPORTS.match(lines[index])), 0)
+    code_start = 0
+    for index, indent in statements.items():
+        if indent or not IMPORTS.match(lines[index]):
+            code_start = index
+            break
+
     has_separate_imports = code_start and (statements[code_start] or language not in ("python", "rust"))
     if not has_separate_imports:
         return "", code

@@ -57,7 +57,8 @@ class Rechecker:
             if file not in self._passes:
                 self._passes[file] = dict.fromkeys(_read_passes(file), True)
             passes = self._passes[file]
-            if unchecked := [number for number in numbers if part.tests[number] not in passes]:
+            unchecked = [number for number in numbers if part.tests[number] not in passes]
+            if unchecked:
                 if not (passes or always):
                     change = describe_change(part.environment.versions, versions)
                     log.info("running the tests of %s again: %s", project.name, change)

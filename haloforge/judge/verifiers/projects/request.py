@@ -50,8 +50,13 @@ class Request:
         shown = list(shown)
         if not any(self.root.is_relative_to(folder) for folder in ("/usr", *shown)):
             return []
-        entries = self.root.iterdir()
-        return [str(entry) for entry in entries if not any(Path(folder).is_relative_to(entry) for folder in shown)]
+
+        hidden = []
+        for entry in self.root.iterdir():
+            holds_mount = any(Path(folder).is_relative_to(entry) for folder in shown)
+            if not holds_mount:
+                hidden.append(str(entry))
+        return hidden
 
 
 def parse_variables(words: Iterable[str]) -> dict[str, str]:

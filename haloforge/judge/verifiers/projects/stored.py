@@ -118,7 +118,8 @@ class Project:
 
     def require_environment(self) -> None:
         """Raises MissingTool if this machine cannot run its tests."""
-        if missing := next((path for path in self.list_needs() if not os.path.exists(path)), ""):
+        missing = next((path for path in self.list_needs() if not os.path.exists(path)), "")
+        if missing:
             raise MissingTool(
                 f"the tests of the project {self.name} need {missing}, which is not on this machine; make its "
                 "environment again in that place, or mine the project here"
@@ -225,12 +226,12 @@ def describe_change(before: Mapping[str, str], now: Mapping[str, str]) -> str:
     if not before:
         return "an earlier release mined it, and did not record its packages"
     names = sorted(name for name in {*before, *now} if before.get(name) != now.get(name))
-    changes = [
-        f"{name} {before.get(name, 'missing')} → {now.get(name, 'missing')}" for name in names[:MAX_NAMED_CHANGES]
-    ]
-    return ", ".join(changes) + (
-        f" and {len(names) - MAX_NAMED_CHANGES} more" if len(names) > MAX_NAMED_CHANGES else ""
-    )
+    changes = [f"{name} {before.get(name, 'missing')} → {now.get(name, 'missing')}" for name in names]
+
+    description = ", ".join(changes[:MAX_NAMED_CHANGES])
+    if len(changes) > MAX_NAMED_CHANGES:
+        description += f" and {len(changes) - MAX_NAMED_CHANGES} more"
+    return description
 
 
 def digest_file(path: str) -> str:

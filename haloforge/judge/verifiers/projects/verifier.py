@@ -55,9 +55,17 @@ class ProjectVerifier:
 
     def check(self, tasks: Sequence[Task], languages: Container[str | None]) -> list[Task]:
         """Return the tasks left to the owner. Raises MissingTool if a project or its environment is missing."""
-        for path in {task.place.project for task in tasks if task.place and task.language in languages}:
+        project_paths = set()
+        other_tasks = []
+        for task in tasks:
+            if task.place and task.language in languages:
+                project_paths.add(task.place.project)
+            else:
+                other_tasks.append(task)
+
+        for path in project_paths:
             read_project(path).require_environment()
-        return [task for task in tasks if not (task.place and task.language in languages)]
+        return other_tasks
 
     def find_outdated(self, tasks: Sequence[Task]) -> dict[str, str]:
         """Return id → reason for the mined tasks whose reference fails in the environment as it is now."""

@@ -100,7 +100,10 @@ class Workspace:
     @property
     def lives(self) -> bool:
         """Whether the workspace can take a job. The last job may have corrupted it, or it may have been killed."""
-        return self._is_waiting and self._sandbox.lives and not select.select([self._channel], [], [], 0)[0]
+        if not self._is_waiting or not self._sandbox.lives:
+            return False
+        readable, _, _ = select.select([self._channel], [], [], 0)
+        return not readable  # an idle server sends nothing
 
     def close(self) -> None:
         was_waiting = self._is_waiting

@@ -239,7 +239,8 @@ class WorkspaceServer:
 
     def _list_other_pids(self) -> set[int]:
         if self._level == protocol.NS:
-            return {int(name) for name in os.listdir("/proc") if name.isdigit()} - {1, os.getpid()}
+            pids = {int(name) for name in os.listdir("/proc") if name.isdigit()}
+            return pids - {1, os.getpid()}
         return set(list_descendants(os.getpid()))
 
     def _kill_orphans(self) -> None:

@@ -87,14 +87,20 @@ def find_steps(text: str) -> list[Step]:
             parsed_sides[-1] = None
 
         for left, right in pairwise(parsed_sides):
-            if left and right and (left.operands or right.operands):
-                steps.append(_step(left, right))
+            if left is None or right is None:
+                continue
+            if left.operands or right.operands:
+                steps.append(_check_step(left, right))
     return steps
 
 
-def _step(left: _Side, right: _Side) -> Step:
-    operands = (*left.operands, *right.operands)
-    return Step(f"{left.text}={right.text}", left.equals(right), operands, (left.value, right.value))
+def _check_step(left: _Side, right: _Side) -> Step:
+    return Step(
+        text=f"{left.text}={right.text}",
+        holds=left.equals(right),
+        operands=left.operands + right.operands,
+        results=(left.value, right.value),
+    )
 
 
 def _strip_unmatched_opening(side: str) -> str:
@@ -130,10 +136,10 @@ class _Side:
         if len(text) > _MAX_SIDE_CHARACTERS:
             return None
         try:
-            as_units = _Reader(text, Fraction(1))
-            as_shares = _Reader(text, Fraction(1, 100))
-            value = as_units.whole()
-            share = as_shares.whole()
+            as_units = _Calculator(text, percent=Fraction(1))
+            as_shares = _Calculator(text, percent=Fraction(1, 100))
+            value = as_units.evaluate()
+            share = as_shares.evaluate()
         except (ValueError, ZeroDivisionError):
             return None
 
@@ -141,47 +147,54 @@ class _Side:
         numbers = as_units.operands
         places = max(len(number.text.partition(".")[2]) for number in numbers)
         is_single_number = len(numbers) == 1
-        rounding = Fraction(len(numbers), 2 * 10**places) if places or is_single_number else Fraction(0)
-        return _Side(text, value, share, () if is_single_number else tuple(numbers), rounding)
+        rounding = Fraction(0)
+        if places or is_single_number:
+            rounding = Fraction(len(numbers), 2 * 10**places)
+
+        operands = () if is_single_number else tuple(numbers)
+        return _Side(text, value, share, operands, rounding)
 
     def equals(self, other: _Side) -> bool:
         """Whether both sides are equal up to rounding, reading 50% either as 50 or as 0.5."""
         percent = Fraction(1, 100) if "%" in self.text + other.text else Fraction(1)
         rounding = max(self.rounding, other.rounding)
-        readings = ((self.value, other.value, rounding), (self.share, other.share, percent * rounding))
-        return any(
-            abs(a - b) <= min(tolerance, _MAX_RELATIVE_ERROR * max(abs(a), abs(b))) for a, b, tolerance in readings
-        )
+        return _is_close(self.value, other.value, rounding) or _is_close(self.share, other.share, percent * rounding)
 
 
-class _Reader:
+def _is_close(first: Fraction, second: Fraction, rounding: Fraction) -> bool:
+    relative_limit = _MAX_RELATIVE_ERROR * max(abs(first), abs(second))
+    return abs(first - second) <= min(rounding, relative_limit)
+
+
+class _Calculator:
     """A recursive-descent calculator for numbers, brackets and + - * / × ÷ %. Raises ValueError for malformed text."""
 
     def __init__(self, text: str, percent: Fraction) -> None:
         self.text = text
         self.percent = percent
         self.operands: list[Operand] = []
-        self._left = _TOKEN.findall(text)[::-1]
+        self._tokens = _TOKEN.findall(text)[::-1]
+        """The unread tokens, as a stack: the next one is last."""
 
-    def whole(self) -> Fraction:
+    def evaluate(self) -> Fraction:
         value = self._sum()
-        if self._left:
+        if self._tokens:
             raise ValueError(self.text)
         return value
 
-    def _next(self, *wanted: str) -> str:
+    def _accept(self, *wanted: str) -> str:
         """Consume and return the next token if it is one of `wanted`; else return ""."""
-        return self._left.pop() if self._left and self._left[-1] in wanted else ""
+        return self._tokens.pop() if self._tokens and self._tokens[-1] in wanted else ""
 
     def _sum(self) -> Fraction:
         value = self._product()
-        while sign := self._next("+", "-"):
+        while sign := self._accept("+", "-"):
             value += self._product() if sign == "+" else -self._product()
         return value
 
     def _product(self) -> Fraction:
         value = self._factor(scales=False)
-        while sign := self._next("*", "×", "/", "÷", "%"):
+        while sign := self._accept("*", "×", "/", "÷", "%"):
             factor = self._factor(scales=True)
             if sign in "*×":
                 value *= factor
@@ -192,21 +205,26 @@ class _Reader:
         return value
 
     def _factor(self, scales: bool) -> Fraction:
-        if self._next("-"):
+        if self._accept("-"):
             return -self._factor(scales)
-        if self._next("("):
+        if self._accept("("):
             value = self._sum()
-            if not self._next(")"):
+            if not self._accept(")"):
                 raise ValueError(self.text)
         else:
-            if not self._left:
+            if not self._tokens:
                 raise ValueError(self.text)
-            number = Operand(self._left.pop(), scales)
+            number = Operand(self._tokens.pop(), scales)
             value = number.value
             self.operands.append(number)
 
-        # A % with no operand after it is a percent sign, not the modulo operator.
-        if self._left[-1:] == ["%"] and (len(self._left) == 1 or self._left[-2] in "+-*/×÷%)"):
-            self._left.pop()
+        if self._is_at_percent_sign():
+            self._tokens.pop()
             value *= self.percent
         return value
+
+    def _is_at_percent_sign(self) -> bool:
+        """Whether the next token is a % with no operand after it. With one, it is the modulo operator."""
+        if self._tokens[-1:] != ["%"]:
+            return False
+        return len(self._tokens) == 1 or self._tokens[-2] in "+-*/×÷%)"

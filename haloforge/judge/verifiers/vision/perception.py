@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from fractions import Fraction
-from itertools import accumulate, takewhile
+from itertools import accumulate
 
 from haloforge.judge.verifiers.vision.arithmetic import Operand, Step
 
@@ -27,8 +27,12 @@ _USUAL_FACTORS = (2, 100)
 
 def find_quoted_texts(text: str) -> list[str]:
     """Return the texts in quotation marks, each once."""
-    quotes = ("".join(filter(None, quote.groups())).strip() for quote in _QUOTED.finditer(text))
-    return list(dict.fromkeys(claim for claim in quotes if _WORD.search(claim)))[:_MAX_CLAIMS]
+    claims = []
+    for groups in _QUOTED.findall(text):
+        quote = "".join(groups).strip()  # only the group of one kind of quotation marks is filled
+        if _WORD.search(quote):
+            claims.append(quote)
+    return list(dict.fromkeys(claims))[:_MAX_CLAIMS]
 
 
 def find_underived_numbers(steps: Iterable[Step]) -> list[str]:
@@ -53,33 +57,38 @@ class TextIndex:
 
     def __init__(self, texts: Sequence[str], *, digits: bool = False) -> None:
         """With `digits`, each digit of a number also counts as a number."""
-        self._words = [word for text in texts for word in _words(text)]
+        self._words = [word for text in texts for word in _split_words(text)]
         self._known = set(self._words)
 
         numbers = [number for text in texts for number in _NUMBER.findall(text)]
-        self._numbers = {_value(number) for number in numbers}
+        self._numbers = {_parse_number(number) for number in numbers}
         if digits:
-            self._numbers |= {Fraction(digit) for number in numbers for digit in number if digit.isdigit()}
+            self._numbers |= {Fraction(digit) for digit in "".join(numbers) if digit.isdigit()}
 
     def has_number(self, number: str) -> bool:
-        return _value(number) in self._numbers
+        return _parse_number(number) in self._numbers
 
     def has(self, claim: str) -> bool:
         """Whether the index has all words of a claim in any order, or consecutive words that match without spaces."""
         if _NUMBER.fullmatch(claim) and self.has_number(claim):
             return True
-        words = _words(claim)
+        words = _split_words(claim)
         return self._known.issuperset(words) or self._has_consecutive_words("".join(words))
 
     def _has_consecutive_words(self, letters: str) -> bool:
         """Whether some consecutive words, joined without spaces, spell these letters."""
-        runs = (accumulate(self._words[start:]) for start in range(len(self._words)))
-        return any(letters in takewhile(letters.startswith, prefixes) for prefixes in runs)
+        for start in range(len(self._words)):
+            for joined in accumulate(self._words[start:]):
+                if joined == letters:
+                    return True
+                if not letters.startswith(joined):
+                    break
+        return False
 
 
-def _words(text: str) -> list[str]:
+def _split_words(text: str) -> list[str]:
     return [word.casefold().translate(_OCR_LOOKALIKES) for word in _WORD.findall(text)]
 
 
-def _value(number: str) -> Fraction:
+def _parse_number(number: str) -> Fraction:
     return Fraction(number[:300].replace(",", ""))

@@ -102,12 +102,15 @@ class Detector:
         self._source, self._revision, file = _find_model(name)
         try:
             config = json.loads(file.read_text(encoding="utf-8"))
-            names = config.get("id2label") if "ForObjectDetection" in str(config.get("architectures")) else None
+            is_detector = "ForObjectDetection" in str(config.get("architectures"))
+            names = config.get("id2label") if is_detector else None
         except (OSError, ValueError, AttributeError):
             names = None
         if not isinstance(names, dict):
             raise BadInput(f"{name} is no model for object detection that transformers loads, such as a DETR or YOLOS")
-        self._names = {label: _pattern(label) for label in map(str, names.values()) if re.search(r"[a-z]{2}", label)}
+
+        labels = [str(label) for label in names.values()]
+        self._patterns = {label: _compile_label_pattern(label) for label in labels if re.search(r"[a-z]{2}", label)}
 
     @cached_property
     def identity(self) -> str:
@@ -116,7 +119,7 @@ class Detector:
 
     def find_named_objects(self, text: str) -> set[str]:
         """Return the objects that a text names, in singular or plural."""
-        return {label for label, pattern in self._names.items() if pattern.search(text)}
+        return {label for label, pattern in self._patterns.items() if pattern.search(text)}
 
     def detect_objects(self, image: ImageFile) -> frozenset[str]:
         """Return the objects in an image. Raises MissingTool where the model does not load."""
@@ -139,14 +142,15 @@ def _find_model(name: str) -> tuple[str, str | None, Path]:
     return name, file.parent.name, file
 
 
-def _pattern(label: str) -> re.Pattern[str]:
+def _compile_label_pattern(label: str) -> re.Pattern[str]:
     alternatives = f"|{_OTHER_NAMES[label]}" if label in _OTHER_NAMES else ""
     return re.compile(rf"\b(?:{re.escape(label)}(?:e?s)?{alternatives})\b", re.I)
 
 
 @lru_cache(maxsize=10_000)
 def _find_objects(source: str, revision: str | None, identity: str, image: ImageFile) -> frozenset[str]:
-    return frozenset(find_with_cache(image, f"picture-objects/{identity}", partial(_detect_objects, source, revision)))
+    detect = partial(_detect_objects, source, revision)
+    return frozenset(find_with_cache(image, f"picture-objects/{identity}", detect))
 
 
 def _detect_objects(source: str, revision: str | None, image_file: ImageFile) -> set[str]:

@@ -47,13 +47,19 @@ _CONTRACTED = """
     what're what's what've when's where'd where's where've who'd who'd've who'll who's who've why'll why're why's won't
     would've wouldn't wouldn't've y'all y'all'd've y'all'll you'd you'd've you'll you're you've
 """
-_CONTRACTIONS = {
-    word[:place] + word[place + 1 :]: word
-    for word in _CONTRACTED.split()
-    for place, character in enumerate(word)
-    if character == "'"
-}
-"""A word that lacks one of its apostrophes → the word."""
+
+
+def _index_contractions() -> dict[str, str]:
+    """Map each spelling that lacks one apostrophe to its word, such as "dont" to "don't"."""
+    contractions = {}
+    for word in _CONTRACTED.split():
+        for index, character in enumerate(word):
+            if character == "'":
+                contractions[word[:index] + word[index + 1 :]] = word
+    return contractions
+
+
+_CONTRACTIONS = _index_contractions()
 
 
 def score_answer(metric: str, text: str, answers: Sequence[str]) -> float:
@@ -71,20 +77,22 @@ def exact(text: str, answers: Sequence[str]) -> float:
 
     For an option such as `C. 1995`, both letter and text must be right. If only a letter is expected, that suffices.
     """
-    prediction = _plain(text)
-    accepted = {_plain(answer) for answer in answers}
+    prediction = _normalise(text)
+    accepted = {_normalise(answer) for answer in answers}
     if prediction in accepted:
         return float(prediction != "")
 
     only_letters = all(_LETTER.fullmatch(str(answer)) for answer in accepted)
     line = " ".join(text.replace("**", "").split())
-    for option in filter(None, (pattern.fullmatch(line) for pattern in _OPTION_FORMS)):
+    for pattern in _OPTION_FORMS:
+        option = pattern.fullmatch(line)
+        if not option:
+            continue
         option_text = option["text"]
-        text_fits = (
-            not _OTHER_LETTER.search(option_text)
-            if only_letters
-            else not option_text or _plain(option_text) in accepted
-        )
+        if only_letters:
+            text_fits = not _OTHER_LETTER.search(option_text)
+        else:
+            text_fits = not option_text or _normalise(option_text) in accepted
         if option["letter"].casefold() in accepted and text_fits:
             return 1.0
     return 0.0
@@ -99,7 +107,12 @@ def textvqa(text: str, answers: Sequence[str]) -> float:
     prediction = _normalise_as_vqa(text)
     total = len(answers)
     matches = sum(_normalise_as_vqa(answer) == prediction for answer in answers)
-    return (matches * min(3, matches - 1) + (total - matches) * min(3, matches)) / (3 * total) if matches else 0.0
+    if not matches:
+        return 0.0
+
+    # Leaving out an annotator who agrees costs one match; leaving out any other costs none.
+    thirds = matches * min(3, matches - 1) + (total - matches) * min(3, matches)
+    return thirds / (3 * total)
 
 
 def anls(text: str, answers: Sequence[str]) -> float:
@@ -109,7 +122,8 @@ def anls(text: str, answers: Sequence[str]) -> float:
     would give any answer a high score.
     """
     prediction = " ".join(text.lower().split())
-    return max((_compute_similarity(prediction, " ".join(answer.lower().split())) for answer in answers), default=0.0)
+    accepted = [" ".join(answer.lower().split()) for answer in answers]
+    return max((_compute_similarity(prediction, answer) for answer in accepted), default=0.0)
 
 
 def relaxed(text: str, answers: Sequence[str]) -> float:
@@ -126,7 +140,7 @@ _METRICS: Mapping[str, Callable[[str, Sequence[str]], float]] = {
 }  # fmt: skip
 
 
-def _plain(text: str) -> Decimal | str:
+def _normalise(text: str) -> Decimal | str:
     text = text.strip().removesuffix(".").rstrip()
     if _NUMBER.fullmatch(text):
         return Decimal(text.replace(",", ""))
@@ -140,17 +154,23 @@ def _normalise_as_vqa(text: str) -> str:
     count as the same answer.
     """
     text = text.lower().replace(",", "").replace("?", "").replace("'s", " 's").strip()
-    text = spaced = text.replace("\n", " ").replace("\t", " ")
+    text = text.replace("\n", " ").replace("\t", " ")
+
+    spaced = text
     for mark in _PUNCTUATION:
         beside_space = f"{mark} " in text or f" {mark}" in text
         spaced = spaced.replace(mark, "" if beside_space else " ")
-    words = [_NUMBER_WORDS.get(word, word) for word in re.sub(r"\.(?!\d)", "", spaced).split()]
-    return " ".join(_CONTRACTIONS.get(word, word) for word in words if word not in _ARTICLES) or text
+    spaced = re.sub(r"\.(?!\d)", "", spaced)
+
+    words = [_NUMBER_WORDS.get(word, word) for word in spaced.split()]
+    words = [_CONTRACTIONS.get(word, word) for word in words if word not in _ARTICLES]
+    return " ".join(words) or text
 
 
 def _compute_similarity(first: str, second: str) -> float:
     longer = max(len(first), len(second))
-    if not first or not second or 2 * abs(len(first) - len(second)) > longer:
+    min_distance = abs(len(first) - len(second))
+    if not first or not second or 2 * min_distance > longer:
         return 0.0
     similarity = 1 - _compute_edit_distance(first, second) / longer
     return similarity if similarity >= 0.5 else 0.0
@@ -172,14 +192,14 @@ def _compute_edit_distance(first: str, second: str) -> int:
 
 
 def _is_relaxed_match(text: str, answer: str) -> bool:
-    prediction = _value(text)
-    expected = _value(answer)
+    prediction = _parse_number(text)
+    expected = _parse_number(answer)
     if prediction is not None and expected:
         return abs(prediction - expected) / abs(expected) <= _TOLERANCE
     return text.lower() == answer.lower()
 
 
-def _value(text: str) -> float | None:
+def _parse_number(text: str) -> float | None:
     """Parse a number, dividing a percentage by 100. Return None unless it is a finite number."""
     try:
         value = float(text.rstrip("%")) / 100 if text.endswith("%") else float(text)

@@ -123,7 +123,8 @@ class VisionVerifier(Verifier):
 
         # Perception: does the image show what the answer claims? OCR and the detector are slow, so they run only for
         # an answer that could still pass.
-        missing = self._find_missing_texts(reply, steps, answer.task, final if is_right else None, reads=not failures)
+        right = final if is_right else None
+        missing = self._find_missing_texts(reply, steps, answer.task, right, use_ocr=not failures)
         if not failures:
             missing_objects = self._find_missing_objects(reply, final, answer.task)
             if missing_objects is not None:
@@ -135,10 +136,11 @@ class VisionVerifier(Verifier):
         checked = {"output": True, "perception": missing is not None, "reasoning": bool(steps)}
         stages = {name: PASSED if is_checked else NOT_CHECKED for name, is_checked in checked.items()}
         stages |= dict.fromkeys(failures, FAILED)
+        details = "; ".join(f"{name}: {failures[name]}" for name in stages if name in failures)
         return VerifyResult(
             success=not failures,
             reward=0.0 if failures else 1.0,
-            details="; ".join(f"{name}: {failures[name]}" for name in stages if name in failures) or "right",
+            details=details or "right",
             metadata={"answer": make_printable(final), "score": round(score, 4), "stages": stages},
             status=r.TESTS_FAILED if failures else r.PASSED,
             passed=sum(stage == PASSED for stage in stages.values()),
@@ -162,13 +164,13 @@ class VisionVerifier(Verifier):
         return sorted(claimed - detected)
 
     def _find_missing_texts(
-        self, reply: str, steps: Sequence[Step], task: Task, right: str | None, reads: bool
+        self, reply: str, steps: Sequence[Step], task: Task, right: str | None, use_ocr: bool
     ) -> list[str] | None:
         """Return what an answer claims to read and the image does not show; None where nothing can be checked.
 
         Args:
             right: the final answer, if it is correct. It may be quoted without being in the image.
-            reads: run OCR on the images if the task does not list their texts.
+            use_ocr: read the images if the task does not list their texts.
         """
         question = TextIndex([task.text])
         numbers = [number for number in find_underived_numbers(steps) if not question.has_number(number)]
@@ -177,7 +179,7 @@ class VisionVerifier(Verifier):
             return None
 
         image_texts = task.solution.shows if task.solution else None
-        if image_texts is None and reads:
+        if image_texts is None and use_ocr:
             image_texts = _read_images(task)
         if image_texts is None:
             return None
@@ -185,7 +187,7 @@ class VisionVerifier(Verifier):
         image = TextIndex(image_texts, digits=True)
         unseen_texts = [text for text in texts if not image.has(text)]
         missing = [number for number in numbers if not image.has_number(number)]
-        missing += [text for text in unseen_texts if right is None or remove_markup(text) != right]
+        missing += [text for text in unseen_texts if remove_markup(text) != right]
 
         # An answer that only quotes its own result has claimed nothing about the image.
         has_claims = missing or numbers or len(texts) > len(unseen_texts)
@@ -210,10 +212,14 @@ def _read_images(task: Task) -> tuple[str, ...] | None:
     """Return the OCR texts of the task's images, or None if OCR is not installed or finds no text."""
     if not reading.find_reader():
         return None
+
+    texts: list[str] = []
     try:
-        return tuple(text for image in task.images for text in reading.read_texts(image)) or None
+        for image in task.images:
+            texts += reading.read_texts(image)
     except BadInput as e:  # not the answer's fault
         raise MissingTool(str(e)) from e
+    return tuple(texts) or None
 
 
 def _explain_refusal(solution: Solution | None) -> str:

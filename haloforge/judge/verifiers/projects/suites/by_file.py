@@ -76,7 +76,8 @@ class Report:
     cpu_s: float = 0.0
 
     def explain_failure(self) -> str:
-        return self.error or next((test.message for test in self.tests if test.message), "")
+        messages = (test.message for test in self.tests if test.message)
+        return self.error or next(messages, "")
 
 
 class FileSuite(Suite):
@@ -180,8 +181,13 @@ class FileSuite(Suite):
             return SuiteRun(report.ending or r.PASSED, len(files), cpu_s=report.cpu_s)
 
         file, _ = next(iter(missing))
-        missing_in_file = (test for test in report.tests if test.file == file and (file, test.name) in missing)
-        message = next((f"{test.name}: {test.message}" for test in missing_in_file if test.message), report.error)
+        message = report.error
+        for test in report.tests:
+            is_missing = test.file == file and (file, test.name) in missing
+            if is_missing and test.message:
+                message = f"{test.name}: {test.message}"
+                break
+
         status = report.ending or r.TESTS_FAILED
         files_passed = files.index(file)
         failures = tuple(name for _, name in missing)

@@ -158,7 +158,8 @@ class CompiledSuite(Suite):
             run, _ = self.run_built(tests, limit, variables={}, files=files)
         self._binaries = previous_binaries
 
-        if watching and edit and run.status == r.PASSED and self.needs_tests_to_build(edit):
+        is_watched_pass = watching and run.status == r.PASSED
+        if is_watched_pass and edit and self.needs_tests_to_build(edit):
             run = replace(run, reaches=run.reaches | {USES_TESTS})
         return replace(run, cpu_s=run.cpu_s + built.cpu_s)
 
@@ -182,7 +183,8 @@ class CompiledSuite(Suite):
     def _run_watched(self, tests: Sequence[str], limit: TimeLimit, files: Files, canary: str) -> SuiteRun:
         suffixes = layout.SUFFIXES[self.part.language]
         sources = [path for path in self.project.files if path.endswith(suffixes) and "testdata/" not in path]
-        blanked_tests = {f"{PROJECT}/{path}": (stat.S_IFREG | 0o644, b"") for path in sources if self.has_tests(path)}
+        empty_file = (stat.S_IFREG | 0o644, b"")
+        blanked_tests = {f"{PROJECT}/{path}": empty_file for path in sources if self.has_tests(path)}
         decoy_variables = {CANARY_VARIABLE: secrets.token_hex(8)}
         reaches = set()
 
@@ -292,7 +294,9 @@ class CompiledSuite(Suite):
     def list_tests(self, target: str) -> list[str]:
         """List the tests of an installed binary."""
         reply = self._run_binary(self._open_runner(), target, list(self.list_flags), {}, LIST_S, [])
-        return [] if reply["code"] else [f"{target} {name}" for name in self.parse_names(reply["output"])]
+        if reply["code"]:
+            return []
+        return [f"{target} {name}" for name in self.parse_names(reply["output"])]
 
     def run_built(
         self,

@@ -4,7 +4,8 @@ Seven common edits are tried on each broken line, and the first that gcc accepts
 gcc several times, where a model answers once.
 
 ANSWERS are a model's greedy answers to the same tasks: a benchmark's result file, its folder NAME.samples, or a run's
-cycle_N_eval_verified.jsonl. Each gets a row, with its rates on the tasks that the edits miss.
+cycle_N_eval_verified.jsonl. Each gets a row, with its rates on the tasks that the edits miss. Gains are paired, and
+counted from the first ANSWERS, so name the base model's first.
 """
 
 from __future__ import annotations
@@ -103,14 +104,14 @@ def _score(result: VerifyResult) -> Score:
     return Score(result.status == PASSED, bool(result.metadata.get("human_fix")))
 
 
-def format_row(scores: Mapping[str, Score], baseline: Mapping[str, Score]) -> list[str]:
-    """Return three cells for each figure: the rate, its gain over the edits, and the rate where the edits miss."""
+def format_row(scores: Mapping[str, Score], baseline: Mapping[str, Score], edits: Mapping[str, Score]) -> list[str]:
+    """Return three cells for each figure: the rate, its gain over `baseline`, and the rate where the edits miss."""
     cells = []
     for figure in Score._fields:
         own = {id_: float(getattr(score, figure)) for id_, score in scores.items()}
-        edits = {id_: float(getattr(score, figure)) for id_, score in baseline.items()}
-        on_missed = [own[id_] for id_ in own if not edits[id_]]
-        cells += [_format_rate(list(own.values())), format_gain(edits, own), _format_rate(on_missed)]
+        before = {id_: float(getattr(score, figure)) for id_, score in baseline.items()}
+        on_missed = [own[id_] for id_ in own if not getattr(edits[id_], figure)]
+        cells += [_format_rate(list(own.values())), format_gain(before, own), _format_rate(on_missed)]
     return cells
 
 
@@ -129,11 +130,12 @@ def compare(task_file: Path, answer_files: Sequence[Path]) -> None:
     models = {str(file): read_scores(file, tasks) for file in answer_files}
 
     verifier = LineRepairVerifier()
-    baseline = {task.id: try_edits(task, verifier) for task in tasks}
+    edits = {task.id: try_edits(task, verifier) for task in tasks}
+    baseline = next(iter(models.values()), edits)
 
     head = ["", "passed, %", "gain", "where the edits fail", "human fix, %", "gain", "where the edits miss it"]
-    rows = {"fixed edits": baseline, **models}
-    print_table(head, ([name, *format_row(scores, baseline)] for name, scores in rows.items()))
+    rows = {"fixed edits": edits, **models}
+    print_table(head, ([name, *format_row(scores, baseline, edits)] for name, scores in rows.items()))
 
 
 def main() -> None:

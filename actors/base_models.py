@@ -18,7 +18,7 @@ from haloforge.actors.calls import await_result
 from haloforge.actors.cluster import Cluster, Node, pin_to_node
 from haloforge.actors.folders import FileChunk, IncomingFolder, read_folder
 from haloforge.core import paths
-from haloforge.core.files import rename_unless_there
+from haloforge.core.files import rename_if_absent
 from haloforge.core.fingerprints import fingerprint, has_fingerprint
 from haloforge.model.checkpoint import find_cached_copy
 from haloforge.processes import leash
@@ -54,7 +54,7 @@ class ModelStore:
         if fingerprint(received) != self._digest:
             shutil.rmtree(received)
             raise OSError(f"model {self._digest} arrived incomplete at {received}; run the same command again")
-        rename_unless_there(received, self._cached)
+        rename_if_absent(received, self._cached)
         return str(self._cached)
 
 

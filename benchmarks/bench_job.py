@@ -61,8 +61,8 @@ def compare(options: argparse.Namespace, place: Path, number: int) -> None:
     )
     folder = RunFolder.read(place / "run")
     run, cycles = folder.statistics["run"], folder.statistics["cycles"]
-    solved = [round(one["eval"]["test"]["greedy"] * options.held_out) for one in cycles if "eval" in one]
-    print(f"haloforge: {ours:.0f} s, trained on {[one['kept'] for one in cycles[1:]]}, solved {solved}")
+    solved = [round(cycle["eval"]["test"]["greedy"] * options.held_out) for cycle in cycles if "eval" in cycle]
+    print(f"haloforge: {ours:.0f} s, trained on {[cycle['kept'] for cycle in cycles[1:]]}, solved {solved}")
     print(", ".join(f"{part} {seconds:.0f}" for part, seconds in run["seconds"].items()), flush=True)
 
     command = ("benchmarks.peer_job", run["base"], run["identity"]["generation"]["dtype"], str(place), str(number))

@@ -45,7 +45,7 @@ def main() -> None:
         ]
         with one_core():
             rounds = [(measure_ours(answers), measure_fresh(answers)) for _ in range(options.rounds)]
-        ours, fresh = (1000 * statistics.median(one) / len(answers) for one in zip(*rounds, strict=True))
+        ours, fresh = (1000 * statistics.median(times) / len(answers) for times in zip(*rounds, strict=True))
         print(f"{language:12}{ours:12.0f}{fresh:15.0f}{statistics.median(a / b for a, b in rounds):14.2f}", flush=True)
 
 

@@ -72,7 +72,7 @@ class Script:
             passed = [
                 row for row, result in zip(answers, self.judge.judge_rows(answers), strict=True) if result.success
             ]
-            figures.update(solved=len(passed), tokens=sum(len(one.outputs[0].token_ids) for one in outputs))
+            figures.update(solved=len(passed), tokens=sum(len(output.outputs[0].token_ids) for output in outputs))
         return passed
 
     def learn(self, rows: Sequence[Row], rate: float) -> None:

@@ -156,7 +156,7 @@ class Peers:
         ]
         return [
             {"prompt": rows[sample.index]["prompt"], "completion": [{"role": "assistant", "content": sample.text}]}
-            for sample in (one.sample for one in select_best(verified, self.tasks, self.config.raft, seed=0).kept)
+            for sample in (kept.sample for kept in select_best(verified, self.tasks, self.config.raft, seed=0).kept)
         ]
 
     def _generate(self, model: Any, tokenizer: Any, prompts: list[Any], setup: Setup) -> list[tuple[str, str]]:

@@ -76,9 +76,9 @@ def write_gaps(improved: ImproveFolder, folder: Path) -> Path:
             open_trials(project, file.with_suffix(".project"), PROMPT_TOKENS) as (trials, sources),
             closing(Judge("auto")) as judge,
         ):
-            functions = [one for one in sources.functions if (one.path, one.name) in held_out]
+            functions = [function for function in sources.functions if (function.path, function.name) in held_out]
             found = trials.try_functions(functions, [GAP_KIND], Round(), Gate(judge.verify), known=(), refused=())
-            gaps = [one for one in found if isinstance(one, Task) and not shown.has(one.reference or "")]
+            gaps = [gap for gap in found if isinstance(gap, Task) and not shown.has(gap.reference or "")]
         chosen = random.Random(0).sample(range(len(gaps)), min(len(gaps), MAX_GAPS))
         write_prompts(file, [gaps[at] for at in sorted(chosen)])  # neighbours share a beginning, which is cached
     return file
@@ -117,7 +117,13 @@ def measure_humaneval(model: str | Path, result: Path) -> Scores:
     if not result.exists():
         data = os.environ.get("HALOFORGE_TEST_DATA")
         tasks = ("--benchmark", "humaneval", *(("--input", Path(data, "humaneval.jsonl")) if data else ()))
-        asking = ("--model", model, "--samples", "0", *(f"--set=generation.{one}" for one in HUMANEVAL_SETTINGS))
+        asking = (
+            "--model",
+            model,
+            "--samples",
+            "0",
+            *(f"--set=generation.{setting}" for setting in HUMANEVAL_SETTINGS),
+        )
         Steps().run(f"measure {result.stem}", "benchmark", "eval", *tasks, *asking, "--output", result)
     return read_greedy_scores(result)
 
@@ -133,14 +139,14 @@ def print_results(scores: Mapping[str, Mapping[str, Scores]], families: Mapping[
 
 def main(folder: Path, improved: Sequence[ImproveFolder]) -> None:
     folder.mkdir(parents=True, exist_ok=True)
-    gaps = [write_gaps(one, folder) for one in improved]
+    gaps = [write_gaps(run, folder) for run in improved]
     start = str(schema.load(RaftConfig, improved[0].settings).start_point)
     arms: dict[str, tuple[str | Path, Path]] = {START: (start, export_file(start, folder / "start"))}
-    arms |= {f"trained on {find_project(one).name}": find_model_and_file(one, folder) for one in improved}
+    arms |= {f"trained on {find_project(run).name}": find_model_and_file(run, folder) for run in improved}
     scores = {}
     for arm, (model, file) in arms.items():
         name = "start" if arm == START else arm.split()[-1]
-        scores[arm] = {one.stem: measure_gaps(file, one, folder / f"{name}-{one.stem}.json") for one in gaps}
+        scores[arm] = {tasks.stem: measure_gaps(file, tasks, folder / f"{name}-{tasks.stem}.json") for tasks in gaps}
         scores[arm]["HumanEval"] = measure_humaneval(model, folder / f"{name}-HumanEval.json")
     print_results(scores, {task.id: task.family for file in gaps for task in read_prompts(file)})
 

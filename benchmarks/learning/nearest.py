@@ -39,7 +39,11 @@ def add_nearest(task: Task, solved: Mapping[str, str]) -> Task:
 def read_solutions(result: Path, tasks: Mapping[str, Task]) -> dict[str, str]:
     """Return the code of a benchmark's right answers, by their question."""
     files = (RowFile(find_samples_folder(result) / name) for name in ("samples.jsonl", "verified.jsonl"))
-    right = [(tasks[one.sample.prompt_id], one) for one in RolloutRows(*files).select() if one.result.status == PASSED]
+    right = [
+        (tasks[answer.sample.prompt_id], answer)
+        for answer in RolloutRows(*files).select()
+        if answer.result.status == PASSED
+    ]
     return {task.subject: extract_code(one.sample.text, task.language).code.strip() for task, one in right}
 
 

@@ -36,7 +36,7 @@ def measure_losses(adapter: Path, is_rounded: bool) -> list[float]:
     if is_rounded:
         model = model.merge_and_unload()
         compute_in_q4_0(model)
-    rows = [one for row in mbpp.list_solutions("validation") for one in parse_sft_row(row)]
+    rows = [example for row in mbpp.list_solutions("validation") for example in parse_sft_row(row)]
     tokenizer = AutoTokenizer.from_pretrained(STUDENT)
     examples = make_examples(
         tokenizer, rows, yaml.safe_load(mbpp.SFT_CONFIG.read_text())["generation"]["system_prompt"], None

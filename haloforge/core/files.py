@@ -115,7 +115,7 @@ def make_folder(folder: Path, shared: bool = False, sync: bool = True) -> Iterat
     try:
         yield temp_path
         if shared:
-            rename_unless_there(temp_path, folder)
+            rename_if_absent(temp_path, folder)
         else:
             replace_folder(temp_path, folder, sync)
     finally:
@@ -163,7 +163,7 @@ def sync_paths(*paths: Path) -> None:
             os.close(descriptor)
 
 
-def rename_unless_there(new: Path, folder: Path) -> None:
+def rename_if_absent(new: Path, folder: Path) -> None:
     """Rename a finished folder to `folder`. If another process has already created that, delete `new` instead."""
     try:
         new.rename(folder)

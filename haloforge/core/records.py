@@ -69,7 +69,7 @@ REFERENCE_CPU_S = 60.0
 """CPU seconds of a reference solution's run, whose time is not known yet."""
 PROMPT_TOKENS = 1024
 """The most tokens in a prompt that is mined from a project."""
-LEAST_CPU_S = 0.01
+MIN_CPU_S = 0.01
 """A shorter limit is a mistake: it would end programs that do nothing."""
 
 
@@ -458,7 +458,7 @@ class SampleRequest:
     budget: int | None = None
     """An answer that has not ended after this many further tokens comes back with the finish reason PAUSED."""
     begun: tuple[int, ...] = ()
-    """The `token_ids` of the paused answer that this request continues."""
+    """The `token_ids` of the partial rollout that this request continues."""
     adapter_id: int | None = None
     """The engine's id of the adapter that answers: the served one, or the one before it. None: the served one."""
 

@@ -47,5 +47,5 @@ def ask_teacher(
         if dict(pairwise(options)).get("--backend") == "local":
             release_engine()
         deadline_options = Deadline.after(TEACHER_SHARE * deadline.seconds_left).format_option()
-        answer_options = (*options, *deadline_options, "--output", folder.teacher_answers)
+        answer_options = (*options, *deadline_options, "--output", str(folder.teacher_answers))
         steps.run("ask the teacher", "data", "answer", unsolved_file, *answer_options)

@@ -54,7 +54,7 @@ class FaultCounter:
         self.reason = ": ".join(filter(None, (result.details, result.error)))
         if self.lost > MIN_COUNTED_FAULTS and self.lost > self._share * verdicts:
             raise RunStopped(
-                f"{self.lost} of {verdicts} verdicts were lost to faults of the verifiers. The last fault: "
+                f"{self.lost} of {verdicts} verdicts were lost to verifier errors. The last error: "
                 f"{self.reason}; correct it and run the same command again{self._remedy}"
             )
 
@@ -113,7 +113,7 @@ async def verify_answers(
 ) -> None:
     """Verify answers, count them in `tally`, and pass each verdict to `take` as it arrives.
 
-    Raises RunStopped if too many verdicts, or all of them, are lost to faults of the verifiers.
+    Raises RunStopped if too many verdicts, or all of them, are lost to verifier errors.
     """
     waiting = iter(split_into_batches(answers))
     faults = FaultCounter()
@@ -136,5 +136,5 @@ async def verify_answers(
     if faults.lost and faults.lost == tally.done - tally.cached:
         verdicts = "the verdict was" if faults.lost == 1 else f"all {faults.lost} verdicts were"
         raise RunStopped(
-            f"{verdicts} lost to a fault of the verifiers: {faults.reason}; correct it and run the same command again"
+            f"{verdicts} lost to a verifier error: {faults.reason}; correct it and run the same command again"
         )

@@ -501,12 +501,12 @@ def test_too_many_faults_of_ours_are_the_end():
         played(FakeVerifier(INFRA_ERROR), 40)
     error, *_ = group.value.exceptions  # the other worker may have said the same before it was cancelled
     assert isinstance(error, RunStopped)
-    assert "11 of 11 verdicts were lost to faults of the verifiers. The last fault: the disk is full" in str(error)
+    assert "11 of 11 verdicts were lost to verifier errors. The last error: the disk is full" in str(error)
 
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_where_every_verdict_is_lost_the_command_says_why_also_of_a_few(count):
-    with pytest.raises(RunStopped, match="lost to a fault of the verifiers: the disk is full; correct it"):
+    with pytest.raises(RunStopped, match="lost to a verifier error: the disk is full; correct it"):
         played(FakeVerifier(INFRA_ERROR), count)
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import LEAST_CPU_S, REWARD_KIND, Origin, Task, Turn
+from haloforge.core.records import MIN_CPU_S, REWARD_KIND, Origin, Task, Turn
 from haloforge.judge.languages.sql import rows as sql_rows
 from haloforge.judge.profiles import PROFILES
 from haloforge.judge.tasks import checks, compare, exercism, fields, final_answers, image_files, places, shapes
@@ -306,7 +306,7 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
         text=name_images(text, len(images)),
         language=fields.read_text_field(row, "language"),
         entry_point=fields.read_text_field(row, "entry_point") or None,
-        time_limit_s=fields.read_positive_field(row, "time_limit_s", float, LEAST_CPU_S),
+        time_limit_s=fields.read_positive_field(row, "time_limit_s", float, MIN_CPU_S),
         memory_mb=fields.read_positive_field(row, "memory_mb", int),
         compare=fields.read_text_field(row, "compare"),
         validator_flags=fields.read_text_field(row, "validator_flags"),

@@ -106,7 +106,7 @@ class Verifier:
         self.mounts = tuple(mounts)
         self.allow_weak = allow_weak
 
-        minimum = {"cpu_s": r.LEAST_CPU_S, "compile_cpu_s": r.LEAST_CPU_S, "memory_mb": 1, "max_workers": 1}
+        minimum = {"cpu_s": r.MIN_CPU_S, "compile_cpu_s": r.MIN_CPU_S, "memory_mb": 1, "max_workers": 1}
         values = {"cpu_s": cpu_s, "compile_cpu_s": compile_cpu_s, "memory_mb": memory_mb, "max_workers": max_workers}
         for name, value in values.items():
             if not isinstance(value, int | float) or not minimum[name] <= value < 1e9:

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
-from haloforge.core.files import rename_unless_there, stop_on_write_error
+from haloforge.core.files import rename_if_absent, stop_on_write_error
 from haloforge.core.texts import decode_text, detect_encoding, open_unpacked
 from haloforge.judge import sandbox
 from haloforge.judge.languages.sql import engines
@@ -101,7 +101,7 @@ def _store_version(path: Path) -> str:
             if not json.loads(tables_json):
                 raise BadInput(f"the database {path} has no tables")
             (staging / _TABLES).write_bytes(tables_json)
-            rename_unless_there(staging, locate_store() / digest)
+            rename_if_absent(staging, locate_store() / digest)
     if is_in_use:
         _in_use[path] = digest
     return digest
@@ -145,7 +145,7 @@ def find_copies(snapshot: Path, query: str = "") -> list[Path]:
                 for name, content in map(str.split, printed.decode().splitlines()):
                     (staging / f"{name}.sqlite").write_bytes(base64.b64decode(content))
                     (staging / f"{name}.sqlite").chmod(0o444)
-                rename_unless_there(staging, folder)
+                rename_if_absent(staging, folder)
     return sorted(folder.iterdir())
 
 
@@ -165,7 +165,7 @@ def finish_transfer(transfer: str, digest: str) -> None:
     folder = locate_store() / f".part-{transfer}"
     (folder / SNAPSHOT).chmod(0o444)
     folder.chmod(0o755)
-    rename_unless_there(folder, folder.with_name(digest))
+    rename_if_absent(folder, folder.with_name(digest))
 
 
 @contextmanager

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from haloforge.core.records import LEAST_CPU_S
+from haloforge.core.records import MIN_CPU_S
 from haloforge.judge.tasks import fields
 from haloforge.judge.tasks.files import Row
 
@@ -56,7 +56,7 @@ def parse_limits(row: Row) -> Row:
             unit_size = next((size for prefix, size in _UNITS.items() if unit.startswith(prefix)), 1)
             value = float(number) * unit_size
             changes |= {
-                target_field: max(value, LEAST_CPU_S) if target_field == "time_limit_s" else max(1, int(value)),
+                target_field: max(value, MIN_CPU_S) if target_field == "time_limit_s" else max(1, int(value)),
                 source_field: None,
             }
     return changes

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import signal
 from dataclasses import replace
 
@@ -16,8 +17,9 @@ from haloforge.actors.cluster import check_code, connect, pin_to_node
 from haloforge.actors.folders import IncomingFolder, read_folder
 from haloforge.actors.pool import VerifierPool
 from haloforge.actors.trainer import RayTrainer
+from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, ProcessLost, RunStopped
-from haloforge.core.records import COMPILED, INFRA_ERROR, PASSED, Case, Sample, Task
+from haloforge.core.records import COMPILED, INFRA_ERROR, PASSED, REWARD_KIND, Answer, Case, Sample, Task
 from haloforge.judge.code_digest import digest_code
 from haloforge.trainer.plan import UpdatePlan
 from haloforge.trainer.settings import TrainerSettings
@@ -100,6 +102,8 @@ def test_verifiers_verify_report_and_are_replaced_when_they_die(cluster):
 
 def test_when_a_node_is_gone_the_verifiers_of_the_others_go_on(cluster, monkeypatch):
     """The second node is the first one under another id; it is taken for gone when its verifier is killed."""
+    if count_cpus() < 2:
+        pytest.skip("two verifiers need two cores")
 
     async def play() -> None:
         here = cluster.here
@@ -126,6 +130,28 @@ def test_a_users_verifier_class_runs_on_the_nodes_as_a_stage_of_a_chain(cluster)
         await pool.start()
         result = await pool.verify(sample(0), TASK)
         assert (result.status, result.reward) == ("tests_failed", 0.8 + 0.2 * 0.25)
+
+    asyncio.run(play())
+
+
+def test_a_reward_function_scores_on_a_node_that_lacks_its_files(cluster, tmp_path):
+    """The node is this machine, after the files are gone from it."""
+    folder = tmp_path / "mine"
+    folder.mkdir()
+    (folder / "prices.py").write_text("PER_LETTER = -2\n")
+    (folder / "brevity.py").write_text(
+        "from prices import PER_LETTER\n"
+        "def is_short(completions, **columns):\n"
+        "    return [PER_LETTER * len(completion) for completion in completions]\n"
+    )
+    task = Task("say", "Say it.", tests_kind=REWARD_KIND)
+
+    async def play() -> None:
+        pool = VerifierPool([cluster.nodes[0]], f"{folder}/brevity.py:is_short", {})
+        shutil.rmtree(folder)
+        await pool.start()
+        results = await pool.score_batch([Answer("it", task), Answer("it is", task)])
+        assert [result.reward for result in results] == [-4, -10]
 
     asyncio.run(play())
 

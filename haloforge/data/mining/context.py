@@ -12,7 +12,7 @@ from haloforge.judge.answers.lexing import find_identifiers, mask_literals
 from haloforge.judge.languages import MINED
 
 MAX_TEST_LINES = 24
-MAX_OWNERS = 2
+MAX_TYPES_PER_FIELD = 2
 """If more types than this have a field of the same name, the prompt shows none of them."""
 _FIELD = re.compile(r"^[ \t]+(?:pub\S* |readonly )?(\w+)\??[: \t]", re.M)
 """Captures the name at the start of an indented line, which in a type's declaration is a field."""
@@ -26,9 +26,9 @@ class _Declared(NamedTuple):
     declaration: Declaration
 
 
-class _TestSource(NamedTuple):
-    owners: list[str]
-    """The names of what encloses the test, such as its class."""
+class _TestFunction(NamedTuple):
+    scope_names: list[str]
+    """The names of its file and of what encloses it there, such as its class."""
     text: str
 
 
@@ -45,11 +45,11 @@ class Context:
         """Maps a function's name to the first function that calls it, and the line of that call."""
         self._attributes: dict[tuple[str, tuple[str, ...]], dict[str, None]] = defaultdict(dict)
         """Maps a class's path and scopes to the attributes that its methods assign, in order."""
-        self._owners: dict[str, list[_Declared]] = defaultdict(list)
+        self._types_by_field: dict[str, list[_Declared]] = defaultdict(list)
         """Maps a field's name to the types that declare or assign it."""
 
-        self._tests: dict[str, list[_TestSource]] = defaultdict(list)
-        """Maps a name to the tests of that name."""
+        self._test_functions: dict[str, list[_TestFunction]] = defaultdict(list)
+        """Maps a name to the test functions of that name."""
         self._test_calls: dict[str, list[str]] = {}
         """Maps a path to the source of its tests that are written as calls, such as `it("adds", …)`."""
 
@@ -59,7 +59,7 @@ class Context:
             for name in declaration.names:
                 self._declared[name].append(declared)
             for name in set(_FIELD.findall(declaration.text)):
-                self._owners[name].append(declared)
+                self._types_by_field[name].append(declared)
 
         for function in functions:
             body = file.read_lines(function.body)
@@ -70,7 +70,7 @@ class Context:
         for scopes in classes:
             declared = _Declared(file.path, self._declare_attributes(file.path, scopes))
             for name in self._attributes[file.path, scopes]:
-                self._owners[name].append(declared)
+                self._types_by_field[name].append(declared)
 
     def _add_calls(self, caller: Function, body: str) -> None:
         """Note the calls that fit on one line, since only those can be shown alone."""
@@ -87,20 +87,20 @@ class Context:
         return Declaration(frozenset(), f"{self.comment} attributes: {names}", scopes)
 
     def add_tests(self, file: SourceFile) -> None:
-        for name, owners, text in file.list_tests():
-            self._tests[name].append(_TestSource(owners, _shorten_test(text)))
+        for name, scope_names, text in file.list_tests():
+            self._test_functions[name].append(_TestFunction(scope_names, _shorten_test(text)))
 
         texts = [_shorten_test(text) for text in file.list_test_calls()]
         if texts:
             self._test_calls[file.path] = texts
 
-    def list_naming_tests(self, test: str, function: Function) -> list[str]:
-        """Return the source of each test in the file `test` that names the function."""
+    def list_tests_mentioning(self, path: str, function: Function) -> list[str]:
+        """Return the source of each test in this file that mentions the function."""
         name = re.compile(rf"(?<![\w$]){re.escape(function.public_name)}(?![\w$])")
-        return [text for text in self._test_calls.get(test, ()) if name.search(text)]
+        return [text for text in self._test_calls.get(path, ()) if name.search(text)]
 
     def list_declarations(self, file: SourceFile, function: Function, lines: tuple[int, int]) -> Iterator[Declaration]:
-        """Yield context for these lines: each name's nearest declaration, field owners, and the method's class."""
+        """Yield context for these lines: the nearest declaration of each name and field, and the method's class."""
         mask = mask_literals(file.read_lines(lines), self.language)
         used = find_identifiers(file.read_lines(function.body))
         members = set(re.findall(r"(?:\.#?|::)(\w+)", mask))
@@ -120,10 +120,10 @@ class Context:
 
         fields_of_others = set(re.findall(r"(?<!\bself)(?<!\bthis)\.(\w+)", mask))
         for name in sorted(fields_of_others):
-            owners = self._owners.get(name, [])
-            nearest = _select_in_file(owners, file) or [owner.declaration for owner in owners]
-            if len(nearest) <= MAX_OWNERS:
-                yield from (owner.shorten(used) for owner in nearest)
+            types = self._types_by_field.get(name, [])
+            nearest = _select_in_file(types, file) or [declared.declaration for declared in types]
+            if len(nearest) <= MAX_TYPES_PER_FIELD:
+                yield from (declaration.shorten(used) for declaration in nearest)
 
         yield from self._describe_own_class(file, function)
 
@@ -167,24 +167,34 @@ class Context:
         definitions = [declared for declared in self._declared.get(name, ()) if not declared.declaration.is_import]
         return self._calls.get(name) if len(definitions) == 1 else None
 
-    def list_test_texts(self, function: Function, tests: Sequence[str], failure: str) -> list[str]:
-        """Return the tests' source. Given a `failure` message, take from a test file only the tests that it names."""
-        texts = []
-        for test in tests:
-            naming_tests = self.list_naming_tests(test, function)
-            if failure:
-                naming_tests = [text for text in naming_tests if _find_title(text) in failure]
-            texts += naming_tests
+    def list_test_texts(self, function: Function, test_ids: Sequence[str], failure: str) -> list[str]:
+        """Return the source of these tests.
 
-            # If several tests have this name, take the one whose file and classes match most of the test's id.
-            without_parameters = test.partition("[")[0]
-            *words, name = re.findall(r"\w+", without_parameters)
-            sources = self._tests.get(name, [])
-            if len(sources) > 1:
-                sources = [source for source in sources if set(source.owners) <= set(words)]
-            if sources:
-                texts.append(max(sources, key=lambda source: len("".join(source.owners))).text)
+        Args:
+            test_ids: each names a test function or a whole file. A file gives its tests that mention `function`.
+            failure: a failure message, or "". If given, a file gives only the tests whose title is in it.
+        """
+        texts = []
+        for test_id in test_ids:
+            texts_in_file = self.list_tests_mentioning(test_id, function)
+            if failure:
+                texts_in_file = [text for text in texts_in_file if _find_title(text) in failure]
+            texts += texts_in_file
+
+            if test_function := self._find_test_function(test_id):
+                texts.append(test_function.text)
         return texts
+
+    def _find_test_function(self, test_id: str) -> _TestFunction | None:
+        """Return the function behind an id such as `test_cart.py::TestTotal::test_empty[3]`."""
+        without_parameters = test_id.partition("[")[0]
+        *scope_names, name = re.findall(r"\w+", without_parameters)
+
+        # If several functions have this name, take the one whose file and classes match most of the id.
+        candidates = self._test_functions.get(name, [])
+        if len(candidates) > 1:
+            candidates = [candidate for candidate in candidates if set(candidate.scope_names) <= set(scope_names)]
+        return max(candidates, key=lambda candidate: len("".join(candidate.scope_names)), default=None)
 
     def find_tests_by_title(self, paths: Sequence[str], names: Sequence[str]) -> list[str]:
         """Return the source of the tests in these files whose title ends one of the names."""
@@ -196,10 +206,10 @@ def _select_in_file(declared: Sequence[_Declared], file: SourceFile) -> list[Dec
     return [declaration for path, declaration in declared if path == file.path]
 
 
-def _find_title(test: str) -> str:
+def _find_title(text: str) -> str:
     """Return the title of a test that a call defines, such as `it("adds", …)`."""
-    title = re.search(r"""(["'`])(.+?)\1""", test)
-    return title[2] if title else test
+    title = re.search(r"""(["'`])(.+?)\1""", text)
+    return title[2] if title else text
 
 
 def _shorten_test(text: str) -> str:

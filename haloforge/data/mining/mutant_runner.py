@@ -156,7 +156,7 @@ class MutantRunner:
                 continue
 
             is_in_title = function_word in name.replace("_", "").lower()
-            is_named = is_in_title or self._sources.context.list_naming_tests(test, function)
+            is_named = is_in_title or self._sources.context.list_tests_mentioning(test, function)
             size = len(part.setup["passing"][test]) if isinstance(self._suite, FileSuite) else 1
             ranks[number] = _TestRank(
                 missed_last_mutant=test != self._last_failed_test,

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import re
 import time
+from abc import ABC, abstractmethod
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from typing import Any
 
 from haloforge.core import records as r
-from haloforge.data.mining.passes import Job, Passes
+from haloforge.data.mining.passes import Passes
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.switches import REACHED_VARIABLE, Switches
 from haloforge.data.mining.syntax import Function
@@ -37,18 +38,24 @@ FILES_PER_START = 10
 """Test files per start of a Node test runner, which takes longer to start than most files take to run."""
 
 
-@dataclass(frozen=True)
-class Method:
-    """How the tests of a kind of suite are recorded."""
+class _Runner(ABC):
+    """Runs the tests of one kind of suite for a `Recording`, a few in each job."""
 
-    job: Job
-    read: Callable[[dict[str, Any]], Iterable[Recorded]]
-    """Extracts the test results from a job's result. It runs in a single thread, also for replayed jobs."""
-    max_tests: int = 1
-    """The most tests in one job."""
-    max_untraced: int | None = None
-    """The most tests in a job of the second pass, which need not record which test reaches a line."""
-    is_parallel: bool = True
+    first_pass_job_size = 1
+    """The most tests in a job of the first pass, which records the line coverage of each."""
+    second_pass_job_size = 1
+    is_parallel = True
+
+    @abstractmethod
+    def run_job(self, worker: Suite, tests: list[str]) -> dict[str, Any]:
+        """Run the tests, and return a JSON-serialisable result. Each job has its own thread."""
+
+    def read_results(self, job_result: dict[str, Any]) -> Iterator[Recorded]:
+        """Extract the test results of a job. This runs in a single thread, also for jobs replayed after Ctrl-C."""
+        return (Recorded(*fields) for fields in job_result["tests"])
+
+    def prepare_second_pass(self) -> None:  # noqa: B027
+        """Switch off what only the first pass needs, if anything."""
 
 
 class Recording:
@@ -61,28 +68,22 @@ class Recording:
         self.passes = passes
         self._stage = stage
         self._seconds: dict[str, float] = {}
+        """The duration of each test that counts as passing so far."""
         self._numbers: dict[str, int] = {}
         self._reached: dict[str, dict[int, int]] = defaultdict(lambda: defaultdict(int))
+        """path → line → bit mask of the tests that reach it. A test's bit is its number in `_numbers`."""
 
-    def run_twice(
-        self, tests: list[str], optional: Iterable[str], method: Method, between: Callable[[], None]
-    ) -> float:
+    def run_twice(self, runner: _Runner, tests: list[str], optional: Iterable[str] = ()) -> float:
         """Run the tests forwards, then backwards. Return the extra seconds that a test may need if it runs first.
 
         Args:
             optional: tests that the project itself does not run, such as doctests. Their failures are not reported.
-            between: called between the two passes.
         """
-
-        def run(pass_name: str, pass_tests: list[str], max_tests: int = method.max_tests) -> Iterator[Recorded]:
-            for result in self.passes.run(pass_name, pass_tests, method.job, max_tests, method.is_parallel):
-                yield from method.read(result)
-
         optional_tests = set(optional)
         self._stage.total = 2 * len(tests)
         self._numbers = {test: number for number, test in enumerate(tests)}
         failed = {}
-        for recorded in run("first", tests):
+        for recorded in self._run_pass("first", runner, tests, job_size=runner.first_pass_job_size):
             self._stage.done += 1
             if recorded.status == r.PASSED:
                 self._add_passing(recorded)
@@ -92,7 +93,7 @@ class Recording:
         # Retry each failed test alone, because another test may have left bad state behind.
         required = [test for test in failed if test not in optional_tests]
         to_retry = [test for test in required if failed[test].status == r.TESTS_FAILED]
-        for recorded in run("alone", to_retry, max_tests=1):
+        for recorded in self._run_pass("alone", runner, to_retry, job_size=1):
             failed[recorded.test] = recorded
             if recorded.status == r.PASSED:
                 self._add_passing(recorded)
@@ -100,14 +101,14 @@ class Recording:
             if test not in self._seconds and test not in optional_tests:
                 self.drop(failed[test])
 
-        between()
-        first_s = 0.0
+        runner.prepare_second_pass()
+        warm_up_s = 0.0
         self._stage.total = len(tests) + len(self._seconds)
         passed = [test for test in reversed(tests) if test in self._seconds]
-        for recorded in run("second", passed, method.max_untraced or method.max_tests):
+        for recorded in self._run_pass("second", runner, passed, job_size=runner.second_pass_job_size):
             self._stage.done += 1
             if recorded.status == r.PASSED:
-                first_s = max(first_s, recorded.seconds - self._seconds[recorded.test])
+                warm_up_s = max(warm_up_s, recorded.seconds - self._seconds[recorded.test])
                 self._seconds[recorded.test] = min(recorded.seconds, self._seconds[recorded.test])
             else:
                 del self._seconds[recorded.test]
@@ -115,7 +116,12 @@ class Recording:
                     self.dropped.add(
                         "pass only sometimes, or only after other tests", f"{recorded.test}: {recorded.message}"
                     )
-        return first_s
+        return warm_up_s
+
+    def _run_pass(self, name: str, runner: _Runner, tests: list[str], job_size: int) -> Iterator[Recorded]:
+        job_results = self.passes.run(name, tests, runner.run_job, max_tests=job_size, is_parallel=runner.is_parallel)
+        for job_result in job_results:
+            yield from runner.read_results(job_result)
 
     def _add_passing(self, recorded: Recorded) -> None:
         self._seconds[recorded.test] = recorded.seconds
@@ -126,6 +132,7 @@ class Recording:
                 reached[line] |= bit
 
     def drop(self, recorded: Recorded) -> None:
+        """Count a test that did not pass, under the reason that the user will see."""
         reason = "fail in the sandbox"
         if recorded.status == SKIPPED:
             reason = "are skipped, or expected to fail"
@@ -137,91 +144,116 @@ class Recording:
                 reason = "need a database server; if a variable can point them at SQLite, set it by --env"
         self.dropped.add(reason, f"{recorded.test}: {recorded.message}")
 
-    def complete(self, part: Part, sources: Sources, **setup: object) -> Part:
+    def fill_part(self, part: Part, sources: Sources, **setup: object) -> Part:
         """Return the part with its passing tests and their line coverage."""
         tests = [test for test in self._numbers if test in self._seconds]
         dropped_numbers = [number for test, number in self._numbers.items() if test not in self._seconds]
-        dropped_numbers.sort(reverse=True)
-
-        reach: dict[str, dict[str, str]] = {}
-        for path in sorted(self._reached.keys() & set(sources.paths)):
-            lines_by_mask: dict[int, list[int]] = defaultdict(list)
-            for line, bits in sorted(self._reached[path].items()):
-                lines_by_mask[bits].append(line)
-            merged: dict[str, list[int]] = defaultdict(list)
-            for bits, lines in lines_by_mask.items():
-                for number in dropped_numbers:
-                    bits = _remove_bit(bits, number)
-                if bits:
-                    merged[f"{bits:x}"] += lines
-            reach[path] = {bits: ",".join(map(str, lines)) for bits, lines in merged.items()}
-
+        covered_paths = sorted(self._reached.keys() & set(sources.paths))
+        reach = {path: _encode_coverage(self._reached[path], dropped_numbers) for path in covered_paths}
         seconds = [round(self._seconds[test], 4) for test in tests]
         return replace(part, tests=tests, seconds=seconds, reach=reach, setup=part.setup | setup)
 
 
-def _remove_bit(bits: int, position: int) -> int:
-    """Remove one bit of a mask, and shift the higher bits down."""
-    higher = bits >> (position + 1)
-    lower = bits & ((1 << position) - 1)
-    return (higher << position) | lower
+def _encode_coverage(mask_by_line: dict[int, int], dropped_numbers: list[int]) -> dict[str, str]:
+    """Return a file's coverage as `Part.reach` stores it: hexadecimal mask of tests → the lines that they run.
+
+    The remaining tests are renumbered. Without test 1, {20: 0b101, 21: 0b111, 25: 0b010} becomes {"3": "20,21"}.
+    """
+    # Many lines have the same mask, so group them first and convert each mask once.
+    lines_by_mask: dict[int, list[int]] = defaultdict(list)
+    for line, mask in sorted(mask_by_line.items()):
+        lines_by_mask[mask].append(line)
+
+    lines_by_new_mask: dict[int, list[int]] = defaultdict(list)
+    for mask, lines in lines_by_mask.items():
+        new_mask = _remove_bits(mask, dropped_numbers)
+        if new_mask:
+            lines_by_new_mask[new_mask] += lines
+    return {f"{mask:x}": ",".join(map(str, lines)) for mask, lines in lines_by_new_mask.items()}
 
 
-def record_part(suite: Suite, sources: Sources, test_s: float, recording: Recording) -> Part:
-    """Record the suite's tests, and return its part with them. Raises SuiteBroken."""
+def _remove_bits(mask: int, positions: list[int]) -> int:
+    """Remove these bits of a mask, and shift the higher bits down."""
+    for position in sorted(positions, reverse=True):
+        higher = mask >> (position + 1)
+        lower = mask & ((1 << position) - 1)
+        mask = (higher << position) | lower
+    return mask
+
+
+def record_part(suite: Suite, sources: Sources, timeout_s: float, recording: Recording) -> Part:
+    """Record the suite's tests, and return its part with them. `timeout_s` is per test. Raises SuiteBroken."""
     if isinstance(suite, CompiledSuite):
-        return _record_compiled(suite, sources, test_s, recording)
+        return _record_compiled(suite, sources, timeout_s, recording)
     if isinstance(suite, FileSuite):
-        return _record_files(suite, sources, test_s, recording)
+        return _record_files(suite, sources, timeout_s, recording)
     assert isinstance(suite, PythonSuite)
-    suite.part = replace(suite.part, setup=suite.part.setup | {"import_s": max(test_s, MIN_IMPORT_S)})
-    return _record_python(suite, sources, test_s, recording)
+    suite.part = replace(suite.part, setup=suite.part.setup | {"import_s": max(timeout_s, MIN_IMPORT_S)})
+    return _record_python(suite, sources, timeout_s, recording)
 
 
-def _record_python(suite: PythonSuite, sources: Sources, test_s: float, recording: Recording) -> Part:
+def _record_python(suite: PythonSuite, sources: Sources, timeout_s: float, recording: Recording) -> Part:
     events = suite.discover()
     discovery: Event = next((event for event in events if "tests" in event), {})
-    setup: dict[str, object] = {}
     if not discovery:
         suite.part = replace(suite.part, setup=suite.part.setup | {"processes": len(events)})
         discovery = {"tests": [WHOLE_COMMAND], "doctests": [], "errors": {}}
     for file, error in discovery["errors"].items():
         recording.dropped.add("test files cannot be imported", f"{file}: {error}")
 
-    tracing = {suite}
-    is_first_pass = True
+    runner = _PythonRunner(suite, timeout_s, discovery_events=events, import_errors=discovery["errors"])
+    tests = [*discovery["tests"], *discovery["doctests"]]
+    warm_up_s = recording.run_twice(runner, tests, optional=discovery["doctests"])
 
-    def job(worker: Suite, job_tests: list[str]) -> dict[str, Any]:
+    recording.modules = {path for event in runner.events for path in event.get("modules", {}).values()}
+    import_time_lines = _find_import_time_lines(runner.events, sources)
+    return recording.fill_part(suite.part, sources, first_s=warm_up_s, **import_time_lines)
+
+
+class _PythonRunner(_Runner):
+    """Runs Python tests, and traces their lines in the first pass."""
+
+    first_pass_job_size = TESTS_PER_JOB
+    second_pass_job_size = TESTS_PER_JOB
+
+    def __init__(
+        self, suite: PythonSuite, timeout_s: float, discovery_events: list[Event], import_errors: dict[str, str]
+    ) -> None:
+        self.events = list(discovery_events)
+        """What the test processes have reported, such as the modules that they imported."""
+        self._suite = suite
+        self._timeout_s = timeout_s
+        self._import_errors = import_errors
+        self._tracing_workers = {suite}
+        self._is_first_pass = True
+
+    def run_job(self, worker: Suite, tests: list[str]) -> dict[str, Any]:
         assert isinstance(worker, PythonSuite)
-        if is_first_pass and worker not in tracing:
-            tracing.add(worker)
+        if self._is_first_pass and worker not in self._tracing_workers:
+            self._tracing_workers.add(worker)
             worker.discover()
 
-        job_events: list[Event] = []
-        results = list(worker.record(job_tests, test_s, job_events))
-        return {"tests": results, "events": job_events, "seconds": [test.seconds for test in results]}
+        events: list[Event] = []
+        results = list(worker.record(tests, self._timeout_s, events))
+        return {"tests": results, "events": events, "seconds": [test.seconds for test in results]}
 
-    def read(result: dict[str, Any]) -> Iterator[Recorded]:
-        events.extend(result["events"])
-        return _read_recorded(result)
+    def read_results(self, job_result: dict[str, Any]) -> Iterator[Recorded]:
+        self.events.extend(job_result["events"])
+        return super().read_results(job_result)
 
-    def preload() -> None:
-        nonlocal is_first_pass
-        modules = list(dict.fromkeys(name for event in events for name in event.get("imported", ())))
-        for traced in tracing:
-            events.extend(traced.preload(modules) if modules else ())
-            traced.stop_tracing()
-        # Other failing files are imported at each start, because later files may rely on what they leave behind.
-        hanging = [file for file, error in discovery["errors"].items() if HANGS in error]
-        suite.part.setup.update(preload=modules, broken=hanging)
-        is_first_pass = False
+    def prepare_second_pass(self) -> None:
+        """Preload the modules that the tests imported, and stop tracing."""
+        imported = [name for event in self.events for name in event.get("imported", ())]
+        modules = list(dict.fromkeys(imported))
+        for worker in self._tracing_workers:
+            if modules:
+                self.events.extend(worker.preload(modules))
+            worker.stop_tracing()
 
-    tests = [*discovery["tests"], *discovery["doctests"]]
-    setup["first_s"] = recording.run_twice(tests, discovery["doctests"], Method(job, read, TESTS_PER_JOB), preload)
-
-    recording.modules = {path for event in events for path in event.get("modules", {}).values()}
-    setup |= _find_import_time_lines(events, sources)
-    return recording.complete(suite.part, sources, **setup)
+        # Skip only the files whose import hangs. Later files may rely on what another failing import leaves behind.
+        hanging = [file for file, error in self._import_errors.items() if HANGS in error]
+        self._suite.part.setup.update(preload=modules, broken=hanging)
+        self._is_first_pass = False
 
 
 def _find_import_time_lines(events: list[Event], sources: Sources) -> dict[str, object]:
@@ -242,7 +274,7 @@ def _find_import_time_lines(events: list[Event], sources: Sources) -> dict[str, 
     return {"at_import": select_sources(at_import), "defined": select_sources(defined_at_import)}
 
 
-def _record_compiled(suite: CompiledSuite, sources: Sources, test_s: float, recording: Recording) -> Part:
+def _record_compiled(suite: CompiledSuite, sources: Sources, timeout_s: float, recording: Recording) -> Part:
     suite.open_builder()
     targets = suite.first_build.binaries
     first_errors = {path: message for path, _, message in reversed(suite.first_build.errors)}
@@ -253,69 +285,100 @@ def _record_compiled(suite: CompiledSuite, sources: Sources, test_s: float, reco
     if reason := switches.install(suite, targets):
         raise SuiteBroken(f"{suite.project.name} does not build with the counters that record its tests: {reason}")
 
-    def job(_: Suite, tests: list[str]) -> dict[str, Any]:
+    tests = [test for target in targets for test in suite.list_tests(target)]
+    recording.run_twice(_CompiledRunner(switches, timeout_s), tests)
+    return recording.fill_part(suite.part, sources)
+
+
+class _CompiledRunner(_Runner):
+    """Runs one test at a time, in binaries whose functions report that they were called."""
+
+    is_parallel = False  # another worker would have to build everything again
+
+    def __init__(self, switches: Switches, timeout_s: float) -> None:
+        self._switches = switches
+        self._limit = TimeLimit(each_s=timeout_s, total_s=timeout_s)
+
+    def run_job(self, worker: Suite, tests: list[str]) -> dict[str, Any]:
+        assert isinstance(worker, CompiledSuite)
         (test,) = tests
         start_time = time.monotonic()
-        run, (reached,) = suite.run_built(tests, TimeLimit(test_s, test_s), {REACHED_VARIABLE: REACHED}, read=[REACHED])
-        lines = _list_lines(switches.functions[int(number)] for number in reached.split())
-        return {"tests": [Recorded(test, run.status, run.message, time.monotonic() - start_time, lines)]}
-
-    tests = [test for target in targets for test in suite.list_tests(target)]
-    # A single worker, because another one would have to build everything again.
-    method = Method(job, _read_recorded, is_parallel=False)
-    recording.run_twice(tests, optional=(), method=method, between=lambda: None)
-    return recording.complete(suite.part, sources)
+        run, (reached,) = worker.run_built(tests, self._limit, {REACHED_VARIABLE: REACHED}, read=[REACHED])
+        lines = _list_lines(self._switches.functions[int(number)] for number in reached.split())
+        seconds = time.monotonic() - start_time
+        return {"tests": [Recorded(test, status=run.status, message=run.message, seconds=seconds, lines=lines)]}
 
 
-def _record_files(suite: FileSuite, sources: Sources, test_s: float, recording: Recording) -> Part:
-    by_path: dict[str, dict[int, int]] = defaultdict(dict)
-    for number, function in enumerate(sources.functions):
-        by_path[function.path][function.body[0] - 1] = number
-    instrumented = {path: suite.add_counters(sources.parse(path).text, lines) for path, lines in by_path.items()}
-    passing: dict[str, list[str]] = {}
+def _record_files(suite: FileSuite, sources: Sources, timeout_s: float, recording: Recording) -> Part:
+    runner = _FileRunner(suite, sources, timeout_s, recording)
+    recording.run_twice(runner, suite.list_test_files())
+    return recording.fill_part(suite.part, sources, passing=runner.passing_cases)
 
-    def job(worker: Suite, files: list[str]) -> dict[str, Any]:
+
+class _FileRunner(_Runner):
+    """Runs a suite in which each "test" is a whole file of test cases. A file passes if any of its cases does."""
+
+    second_pass_job_size = FILES_PER_START
+
+    def __init__(self, suite: FileSuite, sources: Sources, timeout_s: float, recording: Recording) -> None:
+        self.passing_cases: dict[str, list[str]] = {}
+        """For each file, the names of the cases that have passed in every run of it."""
+        self._functions = sources.functions
+        self._timeout_s = timeout_s
+        self._recording = recording
+        self._instrumented_texts = _instrument_sources(suite, sources)
+
+    def run_job(self, worker: Suite, tests: list[str]) -> dict[str, Any]:
         assert isinstance(worker, FileSuite)
-        report = worker.run_files(files, instrumented, test_s * len(files))
-        results: list[tuple[Recorded, list[TestResult]]] = []
+        report = worker.run_files(tests, self._instrumented_texts, limit_s=self._timeout_s * len(tests))
+        lines = _list_lines(self._functions[number] for number in report.counted)
 
-        lines = _list_lines(sources.functions[number] for number in report.counted)
-        for file in files:
-            tests = [test for test in report.tests if test.file == file]
-            file_result = Recorded(file, report.ending or r.TESTS_FAILED, report.explain_failure(), report.cpu_s, lines)
-            if len(files) > 1 and not tests:  # another file may have crashed the runner, so retry this one alone
-                results += job(worker, [file])["files"]
-            else:
-                results.append((file_result, tests))
+        results: list[tuple[Recorded, list[TestResult]]] = []
+        for file in tests:
+            cases = [case for case in report.tests if case.file == file]
+            if len(tests) > 1 and not cases:  # another file may have crashed the runner, so retry this one alone
+                results += self.run_job(worker, [file])["files"]
+                continue
+
+            status = report.ending or r.TESTS_FAILED  # until `_summarise_file` finds a passing case
+            file_result = Recorded(file, status, message=report.explain_failure(), seconds=report.cpu_s, lines=lines)
+            results.append((file_result, cases))
         return {"files": results}
 
-    def read(result: dict[str, Any]) -> Iterator[Recorded]:
-        for file_result, tests in result["files"]:
-            yield summarise_file(Recorded(*file_result), [TestResult(*fields) for fields in tests])
+    def read_results(self, job_result: dict[str, Any]) -> Iterator[Recorded]:
+        for file_result, cases in job_result["files"]:
+            yield self._summarise_file(Recorded(*file_result), [TestResult(*fields) for fields in cases])
 
-    def summarise_file(file_result: Recorded, tests: list[TestResult]) -> Recorded:
+    def prepare_second_pass(self) -> None:
+        """Use the original sources from now on."""
+        self._instrumented_texts = {}
+
+    def _summarise_file(self, file_result: Recorded, cases: list[TestResult]) -> Recorded:
+        """Update the file's `passing_cases`, and return its result, as passed if any remain."""
         file = file_result.test
-        passed = Counter(test.name for test in tests if test.status == r.PASSED)
-        if passed and file not in passing:
-            for test in tests:
-                if test.status != r.PASSED:
-                    recording.drop(Recorded(f"{file}: {test.name}", test.status, test.message, seconds=0.0, lines={}))
+        passed = Counter(case.name for case in cases if case.status == r.PASSED)
+        is_first_success = passed and file not in self.passing_cases
+        if is_first_success:
+            for case in cases:
+                if case.status != r.PASSED:
+                    failure = Recorded(f"{file}: {case.name}", case.status, case.message, seconds=0.0, lines={})
+                    self._recording.drop(failure)
 
-        # A test counts only if it has passed in every run of its file.
-        passed_before = Counter(passing.pop(file, passed))
-        names = sorted((passed & passed_before).elements())
-        if not names:
+        passed_before = Counter(self.passing_cases.pop(file, passed))
+        always_passed = sorted((passed & passed_before).elements())
+        if not always_passed:
             return file_result
-        passing[file] = names
+        self.passing_cases[file] = always_passed
         return file_result._replace(status=r.PASSED)
 
-    method = Method(job, read, max_untraced=FILES_PER_START)
-    recording.run_twice(suite.list_test_files(), optional=(), method=method, between=instrumented.clear)
-    return recording.complete(suite.part, sources, passing=passing)
 
-
-def _read_recorded(result: dict[str, Any]) -> Iterator[Recorded]:
-    return (Recorded(*fields) for fields in result["tests"])
+def _instrument_sources(suite: FileSuite, sources: Sources) -> dict[str, str]:
+    """Return path → text, in which each function reports its number when it is called."""
+    counters: dict[str, dict[int, int]] = defaultdict(dict)
+    for number, function in enumerate(sources.functions):
+        line_before_body = function.body[0] - 1
+        counters[function.path][line_before_body] = number
+    return {path: suite.add_counters(sources.parse(path).text, numbers) for path, numbers in counters.items()}
 
 
 def _list_lines(functions: Iterable[Function]) -> dict[str, list[int]]:

@@ -1,6 +1,6 @@
 """Assembly steps that languages share, such as completing a function that the prompt began.
 
-In every language, `add_needed` decides which of the prompt's declarations are added to an answer.
+In every language, `add_prompt_declarations` decides which of the prompt's declarations are added to an answer.
 """
 
 from __future__ import annotations
@@ -83,6 +83,8 @@ class OpenPrompt:
 
 @dataclass(frozen=True, slots=True)
 class Assembly:
+    """A task and its language, with the steps that an assembler uses to join an answer and the tests."""
+
     prompt: Task
     """The task."""
     language: str
@@ -167,12 +169,12 @@ class Assembly:
             start = max([start, *(match.start() for match in _GO_FUNC.finditer(mask, start, brace))])
         return find_function_name(Declaration(start, brace, brace, mask[start:brace].strip(), True), self.language)
 
-    def add_needed(self, code: str) -> str:
+    def add_prompt_declarations(self, code: str) -> str:
         """Return a complete answer, extended by those of the prompt's declarations that it or the tests need."""
         open_prompt = self.find_open_prompt()
         if open_prompt is None or code.startswith(open_prompt.code):
             return code
-        return add_needed(code, open_prompt.code, open_prompt.name, self.prompt.tests, self.language)
+        return add_prompt_declarations(code, open_prompt.code, open_prompt.name, self.prompt.tests, self.language)
 
     def find_mains(self, code: str) -> list[tuple[int, int]]:
         """Return the spans of the main functions, which are at the top level or static."""
@@ -351,7 +353,7 @@ def find_called_names(task: Task) -> tuple[str, ...]:
     return tuple(sorted(called - _IGNORED_CALLS)[:500])
 
 
-def add_needed(code: str, prompt: str, name: str, tests: str, language: str) -> str:
+def add_prompt_declarations(code: str, prompt: str, name: str, tests: str, language: str) -> str:
     """Return the answer `code`, extended by those of the prompt's declarations that it or the tests need.
 
     Each declaration goes into the matching scope of the answer, and the prompt's order is kept. If the prompt declares

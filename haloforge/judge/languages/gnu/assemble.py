@@ -1,4 +1,4 @@
-"""Join a C or C++ answer and its tests, a main that is placed after the answer.
+"""Join a C or C++ answer and its tests. The tests are a `main` function, which is placed after the answer.
 
 The answer's own main is removed. <assert.h> is included again before the tests, in case the answer redefined `assert`.
 """
@@ -15,12 +15,14 @@ _VOID_MAIN = re.compile(r"\bvoid\s+main\s*\(([^()]{0,200})\)")
 _RESTORE_ASSERT = "#undef NDEBUG\n#include <assert.h>\n"
 
 
-def assemble(raw: str, code: str, task: Assembly) -> Parts:
-    tests = task.prompt.tests
-    code = task.complete_answer(raw, code)
-    if code.strip() and not task.as_it_stands:
-        code = task.add_needed(remove_spans(code, task.find_mains(code)) if task.find_mains(tests) else code)
-        if re.search(r"\bassert\s*\(", task.mask(tests)) and not re.match(r"\s*#undef NDEBUG", tests):
+def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
+    tests = assembly.prompt.tests
+    code = assembly.complete_answer(raw, code)
+    if code.strip() and not assembly.as_it_stands:
+        if assembly.find_mains(tests):
+            code = remove_spans(code, assembly.find_mains(code))
+        code = assembly.add_prompt_declarations(code)
+        if re.search(r"\bassert\s*\(", assembly.mask(tests)) and not re.match(r"\s*#undef NDEBUG", tests):
             tests = _RESTORE_ASSERT + tests
     return Parts(code, tests, ("main",) if tests else ())
 

@@ -24,38 +24,38 @@ _STANDARD = (
 """The packages that appended tests may use without importing them."""
 
 
-def assemble(raw: str, code: str, task: Assembly) -> Parts:
-    tests = task.prompt.tests
-    kind = task.prompt.tests_kind
+def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
+    tests = assembly.prompt.tests
+    kind = assembly.prompt.tests_kind
     has_test_file = kind == "go_test"
-    code = task.complete_answer(raw, code)
+    code = assembly.complete_answer(raw, code)
     checks = find_test_names(tests)
     file_names = ("sol.go", "sol_test.go") if has_test_file else None
     joined_name = "sol_test.go" if kind == "append_go_test" else None
-    if not code.strip() or task.as_it_stands:
+    if not code.strip() or assembly.as_it_stands:
         if has_test_file:
-            tests = _in_package(tests, code, task)
+            tests = _in_package(tests, code, assembly)
         return Parts(code, tests, checks, file_names, joined_name)
 
-    open_prompt = task.find_open_prompt()
-    code = task.add_needed(code)
+    open_prompt = assembly.find_open_prompt()
+    code = assembly.add_prompt_declarations(code)
     test_imports = {} if has_test_file else _imports(tests)
     if test_imports:  # they move to the top, because Go allows no import after a function
-        tests = _cut(tests, _find_headers(task.mask(tests)))
+        tests = _cut(tests, _find_headers(assembly.mask(tests)))
 
-    package = _package(code, task)
+    package = _package(code, assembly)
     if has_test_file:
-        package = _match_test_package(package, _package(tests, task))
+        package = _match_test_package(package, _package(tests, assembly))
     if not package and open_prompt:
-        package = _package(open_prompt.code, task)
+        package = _package(open_prompt.code, assembly)
 
     # Drop the answer's own main and tests, then choose the imports for the code that remains.
-    mask = task.mask(code)
-    dropped = [item for item in task.items(mask) if tests and _is_own_test(item)]
+    mask = assembly.mask(code)
+    dropped = [item for item in assembly.items(mask) if tests and _is_own_test(item)]
     headers = _find_headers(mask)
     body = _cut(code, [*headers, *dropped])
     original_mask = _cut(mask, headers)
-    final_mask = _cut(mask, [*headers, *dropped]) + ("" if has_test_file else task.mask(tests))
+    final_mask = _cut(mask, [*headers, *dropped]) + ("" if has_test_file else assembly.mask(tests))
     task_imports = (_imports(open_prompt.code) if open_prompt else {}) | test_imports
     kept: dict[str, str] = {}
     for name, spec in _imports(code).items():
@@ -67,7 +67,7 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
         if name not in kept and _uses(final_mask, name):
             kept[name] = spec
     if not has_test_file:
-        kept |= _find_implied_imports(task.mask(tests), imported=kept)
+        kept |= _find_implied_imports(assembly.mask(tests), imported=kept)
 
     header = _write_header(package or "main", kept)
     return Parts(header + body.lstrip("\n"), tests, checks, file_names, joined_name)
@@ -99,17 +99,17 @@ def _write_header(package: str, imports: dict[str, str]) -> str:
     return header
 
 
-def _in_package(tests: str, code: str, task: Assembly) -> str:
+def _in_package(tests: str, code: str, assembly: Assembly) -> str:
     """Move `tests` into the package of an unmodified answer, unless they are an external `_test` package."""
-    answer_package = _package(code, task)
-    match = re.search(r"^[ \t]*package\s+(\w+)", task.mask(tests), re.M)
+    answer_package = _package(code, assembly)
+    match = re.search(r"^[ \t]*package\s+(\w+)", assembly.mask(tests), re.M)
     if not answer_package or not match or match[1].endswith("_test"):
         return tests
     return tests[: match.start(1)] + answer_package + tests[match.end(1) :]
 
 
-def _package(code: str, task: Assembly) -> str:
-    match = re.search(r"^[ \t]*package\s+(\w+)", task.mask(code), re.M)
+def _package(code: str, assembly: Assembly) -> str:
+    match = re.search(r"^[ \t]*package\s+(\w+)", assembly.mask(code), re.M)
     return match[1] if match else ""
 
 

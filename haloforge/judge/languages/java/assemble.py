@@ -12,12 +12,12 @@ from haloforge.judge.answers.names import remove_spans
 from haloforge.judge.languages.java.source import JDK_IMPORT, list_classes, list_needed_imports, split_imports
 
 
-def assemble(raw: str, code: str, task: Assembly) -> Parts:
-    tests = task.prompt.tests
-    scopes_to_close = max(0, -count_open_braces(task.mask(tests)))
-    code = task.complete_answer(raw, code, scopes_to_close)
+def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
+    tests = assembly.prompt.tests
+    scopes_to_close = max(0, -count_open_braces(assembly.mask(tests)))
+    code = assembly.complete_answer(raw, code, scopes_to_close)
 
-    open_prompt = task.find_open_prompt()
+    open_prompt = assembly.find_open_prompt()
     prompt_imports: list[str] = []
     class_head = ""
     if open_prompt:
@@ -25,27 +25,27 @@ def assemble(raw: str, code: str, task: Assembly) -> Parts:
         prompt_imports, class_head = split_imports(open_prompt.code[:class_body_start])
     tests = "".join(f"{line} " for line in list_needed_imports(prompt_imports, tests)) + tests
 
-    if code.strip() and not task.as_it_stands:
+    if code.strip() and not assembly.as_it_stands:
         imports, code = split_imports(code)
-        if open_prompt and not _has_method(code, open_prompt.name, task):  # a bare method gets the prompt's class
+        if open_prompt and not _has_method(code, open_prompt.name, assembly):  # a bare method gets the prompt's class
             code = f"{class_head}\n{code.rstrip()}\n}}\n"
         if scopes_to_close:
-            code = remove_spans(code, task.find_mains(code))
-        code = task.add_needed(code)
-        if count_open_braces(task.mask(code)) <= 0:
-            code = task.leave_open(code, 1) if scopes_to_close else _drop_classes(code, tests)
+            code = remove_spans(code, assembly.find_mains(code))
+        code = assembly.add_prompt_declarations(code)
+        if count_open_braces(assembly.mask(code)) <= 0:
+            code = assembly.leave_open(code, 1) if scopes_to_close else _drop_classes(code, tests)
 
         kept_imports = [line for line in prompt_imports if JDK_IMPORT.match(line)]
         kept_imports += [line for line in imports if line not in prompt_imports]
         kept_imports += list_needed_imports(prompt_imports, code)
         code = "".join(f"{line}\n" for line in dict.fromkeys(kept_imports)) + code.strip("\n") + "\n"
-    elif scopes_to_close and count_open_braces(task.mask(code)) == 0:
-        code = task.leave_open(code, 1)
+    elif scopes_to_close and count_open_braces(assembly.mask(code)) == 0:
+        code = assembly.leave_open(code, 1)
     return Parts(code, tests, ("main",) if tests else ())
 
 
-def _has_method(code: str, name: str, task: Assembly) -> bool:
-    return any(task.defines(code[span.start : span.end], name) for _, span in list_classes(code))
+def _has_method(code: str, name: str, assembly: Assembly) -> bool:
+    return any(assembly.defines(code[span.start : span.end], name) for _, span in list_classes(code))
 
 
 def _drop_classes(code: str, tests: str) -> str:

@@ -1,4 +1,9 @@
-"""Run a mined Node project's tests with vitest, jest, mocha or `node --test`, and read the JSON report."""
+"""Run a mined Node project's tests with vitest, jest, mocha or `node --test`, and read the JSON report.
+
+Two kinds of code are added to the project's files. During mining, a counter in each function shows which test files
+call it. During a verdict, each test file ends with a canary: a test that must fail. If it does not, the answer has
+tampered with the test framework.
+"""
 
 from __future__ import annotations
 
@@ -28,16 +33,25 @@ from haloforge.judge.verifiers.projects.suites.by_file import (
 )
 from haloforge.judge.verifiers.projects.workspace_server import HOME, Files
 
+_SCRIPT_SUFFIX = re.compile(r"(?<!\.d)(?<!-d)\.[cm]?[jt]sx?$")
+"""Matches .js, .mts, .tsx and so on, but not type declarations (`a.d.ts`) or type tests (`a.test-d.ts`)."""
 _IN_TEST_FOLDER = re.compile(r"(?:.*/)?(?:tests?|spec)/(?!.*fixtures?/).*\.[cm]?[jt]sx?")
+"""Matches a script under test/, tests/ or spec/, except in a folder of fixtures."""
 _DEFINES_TESTS = re.compile(rb"\b(?:it|test|describe)(?:\.\w+)*\s*[(`]")
+"""Matches a call such as `it(`, `describe.skip(` or `t.test(`."""
 _BEGINS_TEST = re.compile(rb"(?<!\.)" + _DEFINES_TESTS.pattern)
+"""The same without method calls, since a set-up file may have `pattern.test(text)`."""
 _BUILD_OUTPUT_PATH = re.compile(r"/(?:node_modules|dist)(?:/|$)|^\./build(?:/|$)|\.min(?:\.js)?$")
+"""Matches installed, built or minified code, which may hold a copy of the function that the answer should write."""
 _DOES_NOT_PARSE = re.compile(
     r"SyntaxError|Transform failed|Parse failure|Failed to parse|PARSE_ERROR|error.{0,20}TS\d+"
 )
+"""Matches the ways in which Node, the transpilers and TypeScript report code that does not compile."""
 _STACK_FRAME_OR_COLOR = re.compile(r"\n\s+at .*|\x1b\[[\d;]*m")
+"""Matches an "at …" line of a stack trace, or an ANSI colour code."""
 _MAX_NAME_CHARACTERS = 300
 _STATUSES = {"passed": r.PASSED, "failed": r.TESTS_FAILED}
+# Defines the function that counters call. It appends each number to the file REACHED, once.
 _COUNTER_SCRIPT = f"""const seen = new Set(), {{ appendFileSync }} = require("fs");
 const file = __dirname + "{REACHED.removeprefix(HOME)}";
 process.haloforgeCount = (number) => seen.has(number) || (seen.add(number), appendFileSync(file, number + "\\n"));
@@ -46,14 +60,16 @@ _ONE_WORKER = [f"VITEST_{end}_{kind}=1" for end in ("MIN", "MAX") for kind in ("
 
 
 def _may_hold_tests(path: str) -> bool:
-    is_script = re.search(r"(?<!\.d)(?<!-d)\.[cm]?[jt]sx?$", path)  # not a file of types or of type tests
-    if not is_script or "node_modules/" in path:
+    if not _SCRIPT_SUFFIX.search(path) or "node_modules/" in path:
         return False
     return layout.is_test_file(path) or bool(_IN_TEST_FOLDER.fullmatch(path))
 
 
 class NodeSuite(FileSuite):
+    """The tests of a JavaScript or TypeScript project."""
+
     def list_test_files(self) -> list[str]:
+        """List the part's files that have a test file's path and define a test."""
         test_files = []
         for path, (_, content) in self.project.files.items():
             is_candidate = layout.is_inside(path, self.part.folder) and _may_hold_tests(path)
@@ -62,12 +78,14 @@ class NodeSuite(FileSuite):
         return test_files
 
     def add_counters(self, text: str, numbers: Mapping[int, int]) -> str:
-        rows = re.sub(r"\A#!.*", "", text).split("\n")
+        """Append a coverage counter to some lines. `numbers` maps a line, counted from 1, to its counter."""
+        rows = re.sub(r"\A#!.*", "", text).split("\n")  # a shebang is only valid on the first line
         for line, number in numbers.items():
             rows[line - 1] += f" globalThis.process?.haloforgeCount?.({number});"
         return "\n".join(["// @ts-nocheck", *rows])
 
     def add_canary(self, text: str, name: str) -> str:
+        """Append a call that defines the canary (see watch.js), passing it the runner's test functions."""
         runner = name_runner(self.part.environment.command)
         tools = "{}"
         if runner == MOCHA:
@@ -92,21 +110,25 @@ class NodeSuite(FileSuite):
         return {f"./{name}" for file in self.list_test_paths() for name in (file, splitext(file)[0])}
 
     def scan_reaches(self, path: str, text: str) -> Iterator[str]:
+        """Yield a finding for each suspicious import: of the tests, of a test tool, or of built code."""
         for name in list_imports(path, text):
             if name in self._test_imports:
                 yield USES_TESTS
             elif not name.startswith("./"):
-                yield from [f"imports {name}"] if re.search(self._test_tools_pattern, name) else ()
+                if re.search(self._test_tools_pattern, name):
+                    yield f"imports {name}"
             elif _BUILD_OUTPUT_PATH.search(name) and not _BUILD_OUTPUT_PATH.search(f"./{path}"):
                 yield USES_COPY
 
     def list_own_files(self) -> Files:
+        """Return our reporters and preloaded scripts, which `write_command` expects in the sandbox."""
         texts = {"counter.cjs": _COUNTER_SCRIPT, "tools.json": json.dumps(self._test_tools_pattern)}
         texts |= {name: read_script(name) for name in ("reporter.mjs", "vitest_reporter.mjs")}
         texts |= {f"{name}.cjs": read_script(f"{name}.js") for name in ("watch", "warm", "ending", "mocha_reporter")}
         return {name: (stat.S_IFREG | 0o644, text.encode()) for name, text in texts.items()}
 
     def write_command(self, files: Sequence[str], names: Sequence[str]) -> Command:
+        """Return the command that runs these files and writes REPORT. It may skip tests outside `names`, if any."""
         command = self.part.environment.command
         paths = [relpath(file, self.part.folder) for file in files]
         runner = name_runner(command)
@@ -149,10 +171,13 @@ class NodeSuite(FileSuite):
                 yield from (f"--ignore={start}{path}" for start in ("", "./", f"{HOME}/{self.folder}/"))
 
     def parse_report(self, files: Sequence[str], report: str, output: str) -> Report:
+        """Parse a report in jest's format, which all runners write here. If it has no tests, find out why."""
         try:
-            results = (report_json := json.loads(report))["testResults"]
+            report_json = json.loads(report)
+            results = report_json["testResults"]
             parsed = Report([test for result in results for test in _list_tests(result)])
-            parsed.error = _tidy(next((result["message"] for result in results if result.get("message")), ""))
+            file_errors = (result["message"] for result in results if result.get("message"))
+            parsed.error = _tidy(next(file_errors, ""))
             if report_json.get("numRuntimeErrorTestSuites"):  # jest counts failed hooks and stray errors here
                 messages = (result["message"].partition("Test suite failed to run")[2] for result in results)
                 parsed.errors["outside of the tests"] = _tidy("".join(messages))
@@ -180,4 +205,5 @@ def _list_tests(result: Mapping[str, Any]) -> Iterator[TestResult]:
 
 
 def _tidy(message: str) -> str:
+    """Remove stack frames, colours and blank lines."""
     return re.sub(r"\n\s*\n", "\n", _STACK_FRAME_OR_COLOR.sub("", message)).strip()

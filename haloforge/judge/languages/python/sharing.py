@@ -1,10 +1,11 @@
 """Keeps the two copies of a list, dict or set equal for as long as both the tests and the answer hold one.
 
-In one process, `basket.items.append(egg)` fills the basket, and a list that a constructor kept changes when the object
-does. So each container that crosses gets a number. Each message says which numbered containers its sender has changed,
-and which it no longer holds. A container that crosses again arrives as the same object.
+The tests and the answer run in separate processes, but must behave as in one: if a test calls
+`basket.items.append(egg)`, the answer's basket must get the egg. So each container gets a number when it is first sent.
+Each message lists the numbered containers that its sender has changed, and those that it no longer uses. A container
+that is sent again arrives as the same object.
 
-Both sides run this code. The answer's side may lie, but it can only change containers that it got or gave.
+Both sides run this code. The answer's side is untrusted, but can only change containers that it received or sent.
 """
 
 from __future__ import annotations
@@ -20,61 +21,66 @@ from typing import Any
 from haloforge.judge.languages.python.wire import MUTABLE, SIMPLE, InvalidMessage, Reader, Writer
 
 MAX_NEW_CONTAINERS = 2000
-"""A result of which the answer keeps more containers than this arrives as a plain copy."""
+"""The most containers that one message of the answer may begin to share. A larger result arrives as a plain copy."""
 MAX_COMPARED_MEMBERS = 2_000_000
-"""Each message looks at all shared containers. After so many members, which take about a tenth of a second, a
-container stays shared only until the next call. Otherwise many calls to an object with a large table would time out."""
+"""The budget for detecting changes, about a tenth of a second in all.
+
+Before each message, every shared container is compared with its snapshot, so many calls to an object with a large table
+would time out. Once the budget is spent, a container stays shared only until the next call.
+"""
 _MEMBERS_PER_CONTAINER = 30
-"""Looking at a container costs about as much as comparing so many members."""
+"""The fixed cost of checking a container, counted in members."""
+_BYTES_PER_MEMBER = 64
+"""Comparing this many bytes of a bytearray or numpy array counts as one member."""
 _ORDERED = (list, dict, collections.deque)
 _WITH_MEMBERS = (*_ORDERED, set)
 
 
-@dataclass(slots=True, init=False)  # a call of `__init__` for each container would show in a verdict's time
+@dataclass(slots=True, init=False)  # calling `__init__` for each container would slow verdicts measurably
 class _Shared:
     container: Any
     members: list[Any]
-    """What it held when the two sides last agreed."""
+    """A snapshot of its members when the two copies were last synchronised."""
     label: str
-    """What the tests call the request with which it first crossed."""
+    """The label of the request in which it was first sent, such as `add()`."""
     is_own: bool
     """Whether this side sent it first."""
 
 
-_NOT_HELD = _Shared()
-_NOT_HELD.container = []
-_UNUSED = sys.getrefcount(_NOT_HELD.container)
-"""The count of a container that nothing else holds. It is measured, because versions of Python count differently."""
+_PROBE = _Shared()
+_PROBE.container = []
+_REFCOUNT_WHEN_UNUSED = sys.getrefcount(_PROBE.container)
+"""The reference count of a container that only its `_Shared` holds. It differs between versions of Python."""
 
 
 class SharedContainers:
     """One side's copies of the containers that both sides hold."""
 
-    def __init__(self, is_tests_side: bool, copied: Collection[str] = ()) -> None:
-        """`copied` has the labels under which containers are sent as plain copies."""
+    def __init__(self, is_tests_side: bool, unshared_labels: Collection[str] = ()) -> None:
+        """The requests that `unshared_labels` names send plain copies, whose changes are not synchronised."""
         self.label = ""
-        """The label that new containers get."""
+        """The label of the current request, which new containers get."""
         self.has_given_up = False
         """Whether a container that both sides held is no longer kept equal, because that took too long."""
         self._is_tests_side = is_tests_side
-        self._copied = copied
+        self._unshared_labels = unshared_labels
         self._max_new = sys.maxsize if is_tests_side else MAX_NEW_CONTAINERS
-        self._numbers = count(-1, -1) if is_tests_side else count(1)
+        self._numbers = count(-1, -1) if is_tests_side else count(1)  # the sides' numbers never collide
         self._shared: dict[int, _Shared] = {}
         self._numbers_by_id: dict[int, int] = {}
         self._arrived: set[int] = set()
         """The containers that have arrived since the last message was sent."""
         self._new: set[int] = set()
-        """Those that cross for the first time with the next message,"""
+        """The containers that the next message sends for the first time."""
         self._resent: set[int] = set()
-        """and those that it has again."""
-        self._compared = 0
+        """The containers in the next message that were shared already."""
+        self._compared_members = 0
 
     # -- for Writer and Reader --
 
-    def number(self, container: Any) -> int | None:
+    def assign_number(self, container: Any) -> int | None:
         """Return the number under which a container is sent; None if it is sent as a plain copy."""
-        if self.label in self._copied:
+        if self.label in self._unshared_labels:
             return None
 
         number = self._numbers_by_id.get(id(container))
@@ -85,7 +91,7 @@ class SharedContainers:
             return None
 
         number = next(self._numbers)
-        if number in self._shared:  # a lying answer has used the number
+        if number in self._shared:  # a forged message has taken one of this side's numbers
             self.forget([number])
         self._add(number, container, is_own=True)
         self._new.add(number)
@@ -107,24 +113,32 @@ class SharedContainers:
     # -- sending --
 
     def describe_changes(self, writer: Writer, is_callback: bool = False) -> dict[str, Any]:
-        """Return the fields that a message needs once its values are written. Raises NotPlainData.
+        """Return a message's "changes" and "forget" fields, after its values are written. Raises NotPlainData.
 
         Args:
             is_callback: the message belongs to a call of one of the tests' functions, so an outer call still runs.
         """
         if not self._shared:
             return {}
-        is_costly = self._compared > MAX_COMPARED_MEMBERS
-        is_brief = is_costly and is_callback  # then only what has just crossed is looked at
+        is_over_budget = self._compared_members > MAX_COMPARED_MEMBERS
+        checks_recent_only = is_over_budget and is_callback
         recent = self._arrived | self._resent
-        numbers = recent if is_brief else self._shared.keys()
-        changes = [self._describe(number, writer) for number in self._find_changed(numbers - self._new, recent)]
+        candidates = recent if checks_recent_only else self._shared.keys()
+        to_compare = candidates - self._new
+        changes = [self._describe(number, writer) for number in self._find_changed(to_compare, recent)]
 
+        # Describing a change can share further containers, so `written` is only known now.
         written = self._new | self._resent
-        forgotten = self._forget_unused(self._arrived | written if is_brief else self._shared)
-        if len(self._new) >= self._max_new:  # some of their members have no number, and would go stale
+        if checks_recent_only:
+            just_exchanged = self._arrived | written
+            forgotten = self._forget_unused(just_exchanged)
+        else:
+            forgotten = self._forget_unused(self._shared)
+
+        is_request_of_tests = self._is_tests_side and not is_callback
+        if len(self._new) >= self._max_new:  # some nested containers got no number, so their changes would be missed
             forgotten += self.forget(written)
-        elif is_costly and self._is_tests_side and not is_callback:
+        elif is_over_budget and is_request_of_tests:
             given_up = self.forget(self._shared.keys() - written)
             self.has_given_up = self.has_given_up or bool(given_up)
             forgotten += given_up
@@ -135,7 +149,7 @@ class SharedContainers:
         return {"changes": changes, "forget": forgotten} if changes or forgotten else {}
 
     def _find_changed(self, numbers: set[int], recent: set[int]) -> list[int]:
-        """Return the numbers of the containers that have changed. Those in `recent` have just crossed."""
+        """Return the numbers of the containers that have changed. Those in `recent` were just sent or received."""
         changed = []
         for number in numbers:
             shared = self._shared.get(number)
@@ -146,8 +160,9 @@ class SharedContainers:
             kind = type(container)
             now = container if kind is list else _list_members(container)
             has_members = kind is dict or isinstance(container, _WITH_MEMBERS)  # the others are listed as their bytes
-            if number not in recent:  # or it costs less than it did to send it
-                self._compared += _MEMBERS_PER_CONTAINER + (len(now) if has_members else len(now[-1]) // 64)
+            if number not in recent:  # recent ones are not charged: comparing them costs less than sending them did
+                size = len(now) if has_members else len(now[-1]) // _BYTES_PER_MEMBER
+                self._compared_members += _MEMBERS_PER_CONTAINER + size
 
             is_same = operator.is_ if has_members else operator.eq
             if len(now) != len(shared.members) or not all(map(is_same, now, shared.members)):
@@ -162,7 +177,7 @@ class SharedContainers:
         if not isinstance(shared.container, _ORDERED):
             return [number, writer.write_content(shared.container), []]
 
-        # Members that only moved are named by their earlier place, so the other side keeps its very objects.
+        # Members that only moved are named by their earlier place, so they keep their identity on the other side.
         places = {id(member): place for place, member in enumerate(before) if type(member) not in SIMPLE}
         moved = [[place, places[id(member)]] for place, member in enumerate(now) if id(member) in places]
         members = now.copy()
@@ -172,7 +187,8 @@ class SharedContainers:
 
     def _forget_unused(self, numbers: Iterable[int]) -> list[int]:
         """Forget the containers that only this table still holds, and return their numbers."""
-        # A container frees its members. This side numbers its own from the outside in, and gets the others inside out.
+        # Visit outer containers first, because forgetting one may leave those inside it unused. Sent containers were
+        # added from the outside in, and received ones from the inside out.
         own: list[int] = []
         received: list[int] = []
         for number in numbers:
@@ -187,7 +203,7 @@ class SharedContainers:
         forgotten = []
         for number in chain(own, reversed(received)):
             shared = self._shared[number]
-            if sys.getrefcount(shared.container) <= _UNUSED:
+            if sys.getrefcount(shared.container) <= _REFCOUNT_WHEN_UNUSED:
                 del self._shared[number]
                 self._numbers_by_id.pop(id(shared.container), None)
                 forgotten.append(number)
@@ -211,7 +227,7 @@ class SharedContainers:
         shared.members = _list_members(shared.container)
 
     def apply_all(self, message: dict[str, Any], reader: Reader) -> None:
-        """Do what a message of the tests says of containers. The tests' side checks each change instead."""
+        """Apply a message's "changes" and "forget" unchecked. Only for the answer's side, which trusts the tests."""
         for change, _, _ in self.list_changes(message):
             self.apply(change, reader.read(change[1]))
         self.forget(message.get("forget", ()))

@@ -73,7 +73,7 @@ class Serving:
         """Exceptions of the tests."""
         self.containers = SharedContainers(is_tests_side=False)
         self.reader = Reader(self._read_special, adopt=self.containers.adopt)
-        self.writer = Writer(self._special_or_base, self.containers.number)
+        self.writer = Writer(self._special_or_base, self.containers.assign_number)
         self.exception_writer = Writer(self._not_in_an_exception)
         self.open_callbacks = 0
         self.printed = {"o": _Printed(), "e": _Printed()}

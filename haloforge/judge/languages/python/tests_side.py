@@ -111,8 +111,8 @@ class RemoteSolution:
         self.syntax_error: str | None = None
         self.out_of_memory = False
         """Whether a MemoryError came."""
-        self.containers = SharedContainers(is_tests_side=True, copied=copied)
-        self.writer = Writer(self._write_special, self.containers.number)
+        self.containers = SharedContainers(is_tests_side=True, unshared_labels=copied)
+        self.writer = Writer(self._write_special, self.containers.assign_number)
         self.reader = Reader(self._read_special, _CHECKING_METHODS | _READING_METHODS, self.containers.adopt)
         self.reader.too_long = self._too_long  # type: ignore[method-assign]
         self.label = ""

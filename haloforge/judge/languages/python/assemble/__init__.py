@@ -24,7 +24,7 @@ from haloforge.core.records import Task
 from haloforge.judge.answers.assemble.parts import (
     Assembly,
     Parts,
-    add_needed,
+    add_prompt_declarations,
     choose_needed,
     is_indented,
     list_prompt_codes,
@@ -73,41 +73,41 @@ class _OpenPrompt(NamedTuple):
     indent: str
 
 
-def assemble(raw: str, code: str, task: Assembly) -> Parts:
-    tests = _add_missing_calls(task.prompt.tests, task.names)
+def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
+    tests = _add_missing_calls(assembly.prompt.tests, assembly.names)
     checks = list_check_lines(tests)
-    if task.as_it_stands or not (code.strip() or raw.strip()):
-        return Parts(set_up_answer(code, task.prompt), tests, checks)
+    if assembly.as_it_stands or not (code.strip() or raw.strip()):
+        return Parts(set_up_answer(code, assembly.prompt), tests, checks)
 
-    open_prompt = _find_open_prompt(task.prompt)
+    open_prompt = _find_open_prompt(assembly.prompt)
     if open_prompt:
-        cut_body = _cut_after_function(raw, code, task, open_prompt)
+        cut_body = _cut_after_function(raw, code, assembly, open_prompt)
         if cut_body is not None:
             raw = code = cut_body
 
-    if open_prompt and not _is_whole_answer(code, task.names):
+    if open_prompt and not _is_whole_answer(code, assembly.names):
         code = _continue_prompt(open_prompt, raw, code)
     elif code.strip():
         if parse_python(code) is None:
             code = textwrap.dedent(code)
-        code = _add_from_prompt(code, task, open_prompt)
+        code = _add_from_prompt(code, assembly, open_prompt)
 
     if not is_python(code):
-        code = _join_to_prompt(raw, task.prompt) or code
+        code = _join_to_prompt(raw, assembly.prompt) or code
     if tests:
-        code = remove_reading_example(_remove_main_guard(code), task.names)
-    return Parts(set_up_answer(code, task.prompt), tests, checks)
+        code = remove_reading_example(_remove_main_guard(code), assembly.names)
+    return Parts(set_up_answer(code, assembly.prompt), tests, checks)
 
 
-def _cut_after_function(raw: str, code: str, task: Assembly, open_prompt: _OpenPrompt) -> str | None:
+def _cut_after_function(raw: str, code: str, assembly: Assembly, open_prompt: _OpenPrompt) -> str | None:
     """Return an unfenced body without what a base model went on to write; None if there is nothing to cut."""
     text = remove_thoughts(raw)
     if not is_indented(text) or find_fenced_blocks(text):
         return None
 
-    stop = get_profile(task.prompt.graded_as).stop.get("python")
+    stop = get_profile(assembly.prompt.graded_as).stop.get("python")
     candidates = [text]
-    if not _is_whole_answer(code, task.names):
+    if not _is_whole_answer(code, assembly.names):
         candidates.append(_fit_indent(text, open_prompt))
 
     for candidate in candidates:
@@ -266,23 +266,23 @@ def _fit_indent(body: str, open_prompt: _OpenPrompt) -> str:
     return "\n".join([shifted, *rows[end:]])
 
 
-def _add_from_prompt(code: str, task: Assembly, open_prompt: _OpenPrompt | None) -> str:
+def _add_from_prompt(code: str, assembly: Assembly, open_prompt: _OpenPrompt | None) -> str:
     """Add what a whole answer needs of the prompt: its declarations, and the `typing` names that it uses."""
     if open_prompt:
         # The answer replaces the prompt's function, so the imports inside that function move to the top level.
         imports = [ast.unparse(node) for node in open_prompt.function.body if isinstance(node, IMPORT_NODES)]
         prompt = "".join(f"{line}\n" for line in imports if line not in code) + open_prompt.closed
-        code = _add_declarations(code, prompt, open_prompt.function.name, task.prompt.tests)
+        code = _add_declarations(code, prompt, open_prompt.function.name, assembly.prompt.tests)
 
     tree = parse_python(code)
     if tree is None:
         return code
 
     missing_names = parse_piece(code, "python").missing_names
-    if grading.wants_solution_class(task.prompt):
-        lines = grading.find_missing_lines(tree, missing_names, parse_python(task.prompt.tests))
+    if grading.wants_solution_class(assembly.prompt):
+        lines = grading.find_missing_lines(tree, missing_names, parse_python(assembly.prompt.tests))
     else:
-        names = sorted(missing_names & _TYPING_NAMES & find_identifiers(task.prompt.text))
+        names = sorted(missing_names & _TYPING_NAMES & find_identifiers(assembly.prompt.text))
         has_star = any("*" in find_bound_names(node) for node in tree.body)
         lines = [f"from typing import {', '.join(names)}"] if names and not has_star else []
     return put_first(code, tree, "".join(f"{line}\n" for line in lines))
@@ -292,9 +292,9 @@ def _add_declarations(code: str, prompt: str, name: str, tests: str) -> str:
     """Return a whole answer with what it needs of the prompt, unless that would break it."""
     # `from math import *` shadows `pow`, so star imports are added only if a name is missing without them.
     without_stars = _STAR_IMPORT.sub("", prompt)
-    completed = add_needed(code, without_stars, name, tests, "python")
+    completed = add_prompt_declarations(code, without_stars, name, tests, "python")
     if without_stars != prompt and grading.lacks_names(f"{completed}\n{tests}"):
-        completed = add_needed(code, prompt, name, tests, "python")
+        completed = add_prompt_declarations(code, prompt, name, tests, "python")
     return completed if is_python(completed) else code
 
 

@@ -28,6 +28,11 @@ def warn_of_idle_settings(config: RaftConfig | SftConfig, *rules: Rule) -> None:
                 break
 
 
+def warn_of_no_effect(config: RaftConfig | SftConfig, keys: str, reason: str) -> None:
+    """Log a warning for each changed setting among the space-separated `keys`."""
+    warn_of_idle_settings(config, (True, keys, reason))
+
+
 def is_for_training(key: str) -> bool:
     """Whether a setting only affects training, and so has no effect in a benchmark."""
     blocks = ("raft", "training", "method", "lora", "qlora", "sparse", "replay", "evaluation", "early_stopping")

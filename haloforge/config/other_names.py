@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Collection, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from haloforge.config.blocks import SparseBlock
 from haloforge.config.former_keys import FORMER_KEYS
@@ -57,6 +57,11 @@ VARIABLE_KEYS = {
 MODEL_VARIABLES = ("LLAMA_MODEL", "LLAMA_MODEL_SIZE", "LLAMA_MODEL_VARIANT")
 
 
+class _Setting(NamedTuple):
+    name: str
+    value: Any
+
+
 def translate_keys(known: Collection[str], source: str, values: Mapping[str, Any]) -> dict[str, Any]:
     """Translate dotted keys to the names of the schema whose keys are `known`.
 
@@ -64,12 +69,11 @@ def translate_keys(known: Collection[str], source: str, values: Mapping[str, Any
     """
     translated: dict[str, Any] = {}
     spellings: dict[str, str] = {}
-    for path, value in values.items():
-        name = _own_name(known, source, path, value)
-        if name is None:
+    for path, given_value in values.items():
+        setting = _translate_setting(known, source, path, given_value)
+        if setting is None:
             continue
-        if isinstance(name, tuple):
-            name, value = name
+        name, value = setting
         if name in translated and translated[name] != value:
             other = spellings[name] if path == name else path
             raise BadInput(f"{source}: {name} is set twice, once as {other}; leave one of them out")
@@ -93,38 +97,43 @@ def translate_keys(known: Collection[str], source: str, values: Mapping[str, Any
     return translated
 
 
-def _own_name(known: Collection[str], source: str, path: str, value: Any) -> str | tuple[str, Any] | None:
-    """Return haloforge's name for a key, as (name, value) if the value changes too, or None if the key is ignored."""
-    last = path.rpartition(".")[2]
+def _translate_setting(known: Collection[str], source: str, path: str, value: Any) -> _Setting | None:
+    """Return a setting in haloforge's terms, or None if it is ignored. An unknown key is left for validation."""
     if path in known or path.startswith(USER_KEY_PREFIXES):
-        return path
+        return _Setting(path, value)
+
+    # Keys that only have another name here.
     current = FORMER_KEYS.get(path) or LLAMAHOME_KEYS.get(path)
-    if current in known:
-        return current
+    if current and current in known:
+        return _Setting(current, value)
     if path in TOP_KEYS:
-        return next((key for key in known if key.endswith(f".{path}")), path)
+        key_in_block = next((key for key in known if key.endswith(f".{path}")), path)
+        return _Setting(key_in_block, value)
     if path.startswith("training.lora."):
         path = path.removeprefix("training.")
         if path in known:
-            return path
-    if last in FINE_TUNING_KEYS and FINE_TUNING_KEYS[last] in known:
-        return FINE_TUNING_KEYS[last]
-    if last in METHOD_FLAGS:
-        return ("method", METHOD_FLAGS[last]) if value else None
-    if last == "use_topk_attention" and value:
+            return _Setting(path, value)
+
+    # Keys that are recognised in any block.
+    bare_key = path.rpartition(".")[2]
+    if bare_key in FINE_TUNING_KEYS and FINE_TUNING_KEYS[bare_key] in known:
+        return _Setting(FINE_TUNING_KEYS[bare_key], value)
+    if bare_key in METHOD_FLAGS:
+        return _Setting("method", METHOD_FLAGS[bare_key]) if value else None
+    if bare_key == "use_topk_attention" and value:
         raise BadInput(
             f"{source}: use_topk_attention is not possible: the engine attends to every token, and a model that was "
             "trained otherwise would answer worse in it; leave it out"
         )
-    if last in IGNORED_KEYS:
-        supported_value = IGNORED_KEYS[last]
+    if bare_key in IGNORED_KEYS:
+        supported_value = IGNORED_KEYS[bare_key]
         if supported_value is not None and value != supported_value:
             raise BadInput(
                 f"{source}: {path} is {value!r}, but haloforge has only {supported_value!r} there; leave it out"
             )
         log.info("%s: %s is ignored, because haloforge decides that itself", source, path)
         return None
-    return path
+    return _Setting(path, value)
 
 
 def read_environment(known: Collection[str], environ: Mapping[str, str]) -> dict[str, dict[str, Any]]:
@@ -139,7 +148,7 @@ def read_environment(known: Collection[str], environ: Mapping[str, str]) -> dict
             by_variable[name] = {str(key): int(text)}
         else:
             ignored.append(name)
-    if model := _model(environ):
+    if model := _read_model_name(environ):
         by_variable["LLAMA_MODEL"] = {"model.name": model}
 
     if by_variable:
@@ -152,7 +161,7 @@ def read_environment(known: Collection[str], environ: Mapping[str, str]) -> dict
     return by_variable
 
 
-def _model(environ: Mapping[str, str]) -> str | None:
+def _read_model_name(environ: Mapping[str, str]) -> str | None:
     """Return the model that LLAMA_MODEL names: `llama3.2` with a size becomes a hub id; anything else is unchanged."""
     name = environ.get("LLAMA_MODEL", "")
     size = environ.get("LLAMA_MODEL_SIZE", "")

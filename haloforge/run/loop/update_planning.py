@@ -9,11 +9,12 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from typing import Literal, NamedTuple
 
 from haloforge.config import RaftConfig, recipe
-from haloforge.config.idle import ON_POLICY_KEYS, warn_of_idle_settings
+from haloforge.config.idle import ON_POLICY_KEYS, warn_of_no_effect
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.engine.seeds import derive_seed
@@ -23,23 +24,25 @@ from haloforge.run.loop.training_prompts import TrainingPrompts
 
 DEFAULT_UPDATE_SIZE = 16
 """With `raft.prompts_per_update: auto`, an update has at least this many prompts."""
-MIN_FULL_UPDATES = 10
-"""An update grows to the recipe's number of samples, as long as a cycle keeps this many updates."""
-BATCHES_AHEAD = 4
-"""An update that is generated ahead has up to this many engine batches, so that it outlasts both the longest answer and
-the training of the previous update."""
-MIN_UPDATES = 15
-"""BATCHES_AHEAD applies only as far as a cycle keeps this many updates."""
-MIN_BATCHES_AHEAD = 1.5
-"""With exactly one batch, the engine would run half empty until the previous update is trained."""
+MIN_OVERLAP_BATCHES = 1.5
+"""The engine batches that an update needs if it is generated while the previous one trains. With only one batch, the
+engine would have nothing to replace finished answers with until that training ends."""
+PREFERRED_OVERLAP_BATCHES = 4
+"""With this many batches, the engine has work during both the longest answer and the previous update's training."""
+
+# Larger updates mean fewer of them. So each reason to enlarge an update must leave this many updates in a cycle.
+MIN_UPDATES_FOR_RECIPE = 10
+MIN_UPDATES_FOR_FULL_BATCH = 2
+MIN_UPDATES_FOR_OVERLAP = 15
+
 MAX_UPDATE_REFERENCES = 256
-"""The size limit of an SFT update. Validation runs only between updates, so a larger one would hide harm too long."""
+"""The most reference solutions in an SFT update. Validation runs only between updates, and must see harm early."""
 ALWAYS_SOLVED_PERIOD = 4
 """A prompt that is always solved is sampled once in this many cycles."""
 NEVER_SOLVED_PERIOD = 3
 """A prompt that is never solved is sampled once in this many cycles."""
 MAX_BYTES_PER_TOKEN = 1.5
-"""A prefill has at most this many bytes for each of `max_new_tokens`, which leaves half of the room for usual code."""
+"""Limits a prefill to this many bytes times `max_new_tokens`. For typical code, that is about half of the tokens."""
 MAX_SAMPLES_FACTOR = 3
 """A prompt gets at most this many times `raft.samples_per_prompt`."""
 
@@ -123,26 +126,31 @@ def decide_update_size(
         is_one_update = sync_restarts or config.raft.whole_cycle_setting or prompts <= DEFAULT_UPDATE_SIZE
         size = "all" if is_one_update else _count_update_prompts(config, prompts, gpu_engines, overlaps)
 
-    warn_of_idle_settings(
-        config,
-        (size == "all" and was_auto, ON_POLICY_KEYS, "here, where a cycle is one update"),
-        (
-            size != "all" and config.training.warmup_ratio,
-            "training.warmup_ratio",
-            "with on-policy updates, which have training.warmup_steps",
-        ),
-    )
+    if size == "all" and was_auto:
+        warn_of_no_effect(config, keys=ON_POLICY_KEYS, reason="here, where a cycle is one update")
+    if size != "all" and config.training.warmup_ratio:
+        reason = "with on-policy updates, which have training.warmup_steps"
+        warn_of_no_effect(config, keys="training.warmup_ratio", reason=reason)
     return config.with_values({"raft.prompts_per_update": size})
 
 
 def _count_update_prompts(config: RaftConfig, prompts: int, gpu_engines: int, overlaps: bool) -> int:
     """Return an update's number of prompts: the largest that the recipe, a full batch or generating ahead needs."""
-    per_batch = gpu_engines * config.in_flight // config.raft.samples_per_prompt
-    per_cycle = config.raft.count_cycle_prompts(prompts)
+    samples_per_prompt = config.raft.samples_per_prompt
+    recipe_prompts = recipe.SAMPLES_PER_UPDATE // samples_per_prompt
+    batch_prompts = gpu_engines * config.in_flight // samples_per_prompt  # what all engines generate at once
+    if overlaps:
+        full_batch_prompts = int(MIN_OVERLAP_BATCHES * batch_prompts)
+        overlap_prompts = PREFERRED_OVERLAP_BATCHES * batch_prompts
+    else:
+        full_batch_prompts = batch_prompts
+        overlap_prompts = 0
 
-    for_recipe = min(recipe.SAMPLES_PER_UPDATE // config.raft.samples_per_prompt, per_cycle // MIN_FULL_UPDATES)
-    for_full_batch = min(int(MIN_BATCHES_AHEAD * per_batch) if overlaps else per_batch, per_cycle // 2)
-    for_overlap = min(BATCHES_AHEAD * per_batch, per_cycle // MIN_UPDATES) if overlaps else 0
+    # Cap each of these sizes, so that a cycle keeps enough updates.
+    cycle_prompts = config.raft.count_cycle_prompts(prompts)
+    for_recipe = min(recipe_prompts, cycle_prompts // MIN_UPDATES_FOR_RECIPE)
+    for_full_batch = min(full_batch_prompts, cycle_prompts // MIN_UPDATES_FOR_FULL_BATCH)
+    for_overlap = min(overlap_prompts, cycle_prompts // MIN_UPDATES_FOR_OVERLAP)
     return max(DEFAULT_UPDATE_SIZE, for_recipe, for_full_batch, for_overlap)
 
 
@@ -212,7 +220,8 @@ def _follow_run(prompts: TrainingPrompts, cycle: int, control_of: Path, own_grou
     updates = run.read_updates([cycle])
     prefills = {id_: text for update in updates for id_, text in update.get("openings", {}).items()}
     if not prompts.config.raft.update_size:
-        return _CyclePlan(own_groups, prefills, [sum(1 for _ in run.rows(cycle, "kept").read())])
+        kept_count = sum(1 for _ in run.rows(cycle, "kept").read())
+        return _CyclePlan(own_groups, prefills, [kept_count])
     if not updates:
         return _CyclePlan(own_groups, prefills)
 
@@ -292,10 +301,18 @@ def allocate_samples(
     # Share the skipped prompts' samples evenly among the prompts that are solved sometimes.
     sometimes_solved = [id_ for id_ in due if id_ in outcomes and outcomes[id_].is_solved_sometimes]
     spare_samples = samples * (len(ids) - len(due))
-    for index, id_ in enumerate(sometimes_solved):
-        extra = (index + 1) * spare_samples // len(sometimes_solved) - index * spare_samples // len(sometimes_solved)
+    extras = _divide_evenly(spare_samples, parts=len(sometimes_solved))
+    for id_, extra in zip(sometimes_solved, extras, strict=True):
         counts[id_] = min(samples + extra, MAX_SAMPLES_FACTOR * samples)
     return counts
+
+
+def _divide_evenly(total: int, parts: int) -> list[int]:
+    """Divide `total` into whole shares that differ by at most 1: 10 in 4 parts is [2, 3, 2, 3]."""
+    if not parts:
+        return []
+    boundaries = [index * total // parts for index in range(parts + 1)]
+    return [end - start for start, end in pairwise(boundaries)]
 
 
 def split_evenly(counts: Mapping[str, int], samples: int) -> list[dict[str, int]]:
@@ -306,7 +323,9 @@ def split_evenly(counts: Mapping[str, int], samples: int) -> list[dict[str, int]
     groups: list[dict[str, int]] = []
     samples_so_far = 0
     for id_, count in counts.items():
-        if samples_so_far * group_count // total == len(groups):
+        # Of `group_count` equal slices of all samples, this is the one in which the prompt's samples begin.
+        group_index = samples_so_far * group_count // total
+        if group_index == len(groups):
             groups.append({})
         groups[-1][id_] = count
         samples_so_far += count
@@ -326,7 +345,7 @@ def make_prefill(prompt: Task, max_new_tokens: int, lines: int | None = None) ->
         return ""
 
     if lines is None:
-        lines = (len(code) + 1) // 2
+        lines = math.ceil(len(code) / 2)
     language = str(prompt.language).strip().lower() if prompt.names_language else ""
     fence = f"```{language}"
 

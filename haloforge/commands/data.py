@@ -120,7 +120,7 @@ def split(
 ) -> None:
     """Split a file into training and held-out rows. Rows on one problem or function stay together."""
     from haloforge.data.files import SPLIT_COMMAND, extract_question, read_all_rows, write_selections
-    from haloforge.data.overlap import assign_parts as divide
+    from haloforge.data.overlap import assign_parts
     from haloforge.data.splitting import LEFT_OUT, SURPLUS, is_mined, split_mined_rows
 
     with exit_on_error(debug):
@@ -135,7 +135,8 @@ def split(
         if all(map(is_mined, rows)):
             parts = split_mined_rows(rows, path.parent, [*shares.values()], seed, functions)
         else:
-            parts = divide([extract_question(row, path.parent) for row in rows], [*shares.values()], seed)
+            questions = [extract_question(row, path.parent) for row in rows]
+            parts = assign_parts(questions, [*shares.values()], seed)
 
         folder = paths.resolve_output(output) if output else path.parent
         selections = {
@@ -196,7 +197,7 @@ def stats(file: Annotated[str, typer.Argument(help="file of prompts or SFT rows"
 def validate(
     file: Annotated[str, typer.Argument(help="file of prompts with references")],
     verifier: Annotated[str, typer.Option(help="name from `haloforge verifiers list`")] = "auto",
-    changes: Annotated[int, typer.Option(min=0, help="mutants to test per reference solution")] = 12,
+    mutant_count: Annotated[int, typer.Option("--changes", min=0, help="mutants to test per reference solution")] = 12,
     output: Annotated[str | None, typer.Option(help="file for the findings (NAME.audit.jsonl)")] = None,
     max_workers: Annotated[int | None, typer.Option(min=1, help="answers verified at once (one per CPU)")] = None,
     packages: Annotated[str | None, typer.Option(help="packages that Python answers may import: numpy,attrs")] = None,
@@ -240,7 +241,7 @@ def validate(
         refused_ids = judge.check([prompt for prompt in prompts if prompt.reference], bad_rows)
         prompts = [prompt for prompt in prompts if prompt.id not in refused_ids]
 
-        findings = asyncio.run(audit_with_progress(prompts, judge, changes))
+        findings = asyncio.run(audit_with_progress(prompts, judge, mutant_count))
         with replace_file(report) as out:
             out.writelines(format_json_line(make_finding_row(finding)) for finding in findings)
         show(*describe_findings(findings), *bad_rows.summarise(), f"all findings: {paths.format_path(report)}")
@@ -256,7 +257,7 @@ def validate(
         raise typer.Exit(EXIT_FAILURES if has_failing_reference else EXIT_DONE)
 
 
-async def audit_with_progress(prompts: list[Task], judge: Judge, changes: int) -> list[AuditFinding]:
+async def audit_with_progress(prompts: list[Task], judge: Judge, mutant_count: int) -> list[AuditFinding]:
     """Audit the prompts' tests while showing progress. Raises BadInput at once if no prompt has a reference."""
     from haloforge.data.audit import audit
 
@@ -271,7 +272,7 @@ async def audit_with_progress(prompts: list[Task], judge: Judge, changes: int) -
         stage.solved += bool(finding.reference and finding.reference.success)
 
     async with show_progress(stage=stage):
-        return await asyncio.to_thread(audit, prompts, judge, changes, count)
+        return await asyncio.to_thread(audit, prompts, judge, mutant_count, count)
 
 
 @app.command()

@@ -15,22 +15,41 @@ def export(
     format_: Annotated[str, typer.Option("--format", help="merged, gguf or onnx")] = "merged",
     quantize: Annotated[
         str | None,
-        typer.Option(help="gguf: q8_0, q6_k, q5_k_m, q4_k_m, q4_0, or the smallest that keeps the accuracy (f16)"),
+        typer.Option(
+            help="GGUF type: q8_0, q6_k, q5_k_m, q4_k_m or q4_0; `smallest` searches for the smallest one that "
+            "keeps 90% of the gain from training (default: f16, not quantised)"
+        ),
     ] = None,
-    baseline: Annotated[float, typer.Option(min=0, max=1, help="smallest: keep 90% of the gain over this rate")] = 0.0,
+    baseline: Annotated[
+        float, typer.Option(min=0, max=1, help="for --quantize smallest: the solve rate before training")
+    ] = 0.0,
     reference: Annotated[
-        float | None, typer.Option(min=0, max=1, help="smallest: the trained model's rate on these tasks (f16's)")
+        float | None,
+        typer.Option(
+            min=0,
+            max=1,
+            help="for --quantize smallest: the solve rate after training (default: the run's, or measured in f16)",
+        ),
     ] = None,
-    hours: Annotated[float | None, typer.Option(help="smallest: stop searching after this many hours")] = None,
-    output: Annotated[str | None, typer.Option(help="folder to write (exports/NAME-FORMAT)")] = None,
-    dtype: Annotated[str | None, typer.Option(help="dtype of merged weights (the base's, or float32)")] = None,
-    prompts: Annotated[str | None, typer.Option(help="tasks to evaluate it on (the run's held-out ones)")] = None,
+    hours: Annotated[
+        float | None, typer.Option(help="for --quantize smallest: stop searching after this many hours")
+    ] = None,
+    output: Annotated[str | None, typer.Option(help="folder to write (default: exports/NAME-FORMAT)")] = None,
+    dtype: Annotated[
+        str | None,
+        typer.Option(help="dtype of merged weights (default: the base model's, or float32 if that is too coarse)"),
+    ] = None,
+    prompts: Annotated[
+        str | None, typer.Option(help="tasks to evaluate it on (default: the run's held-out ones)")
+    ] = None,
     config: Annotated[
-        str | None, typer.Option(help="`raft train` config with the prompt settings, if no run has them")
+        str | None, typer.Option(help="`raft train` config to take the prompt settings from, if the model has no run")
     ] = None,
     tasks: Annotated[int, typer.Option(min=1, help="evaluate on at most this many tasks")] = 100,
     check: Annotated[bool, typer.Option("--check/--no-check", help="evaluate the exported model")] = True,
-    llama_cpp: Annotated[str | None, typer.Option(help="gguf: folder of llama.cpp's source (fetched)")] = None,
+    llama_cpp: Annotated[
+        str | None, typer.Option(help="for GGUF: folder of llama.cpp's source (default: download it)")
+    ] = None,
     upload: Annotated[str | None, typer.Option(help="also upload it to this hub id, OWNER/NAME")] = None,
     debug: Debug = False,
 ) -> None:

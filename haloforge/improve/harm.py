@@ -11,7 +11,7 @@ from haloforge.benchmark.experiment import Experiment
 from haloforge.benchmark.results import Result, count_solved, get_families
 from haloforge.benchmark.steps import allow_failure
 from haloforge.improve.folder import ImproveFolder, Measurement
-from haloforge.improve.ordinary import OrdinaryCode
+from haloforge.improve.ordinary import OrdinaryEvaluator
 from haloforge.model.checkpoint import find_model
 from haloforge.trainer.scaling import is_scalable, scale_adapter
 
@@ -51,7 +51,7 @@ class Choice:
 class RegressionCheck:
     folder: ImproveFolder
     experiment: Experiment
-    ordinary: OrdinaryCode
+    ordinary: OrdinaryEvaluator
     has_time: Callable[[], bool]
     """Whether one more scaled adapter can be measured."""
 

@@ -23,18 +23,19 @@ BUILTIN = ("run", "--prompts", "builtin:functions/heldout.jsonl")
 VERIFIER = ("--set", "verifier.type=auto")
 
 
-def write_ordinary_tasks(folder: ImproveFolder, plan: Plan, own_texts: Collection[str]) -> None:
-    """Write built-in tasks for replay and validation, excluding each family that has a prompt in `own_texts`."""
+def write_ordinary_tasks(folder: ImproveFolder, plan: Plan, user_prompts: Collection[str]) -> None:
+    """Write built-in tasks for replay and validation, except from families that occur among the user's prompts."""
     for file, count, tasks in (
         (folder.replay_tasks, plan.replay, functions.make_replay_tasks()),
         (folder.ordinary_validation, plan.ordinary_validation, functions.make_tasks(held_out=False)),
     ):
         random.Random(0).shuffle(tasks)
-        excluded_families = {task.metadata["category"] for task in tasks if task.text in own_texts}
-        write_prompts(file, [task for task in tasks if task.metadata["category"] not in excluded_families][:count])
+        excluded_families = {task.metadata["category"] for task in tasks if task.text in user_prompts}
+        eligible = [task for task in tasks if task.metadata["category"] not in excluded_families]
+        write_prompts(file, eligible[:count])
 
 
-class OrdinaryCode:
+class OrdinaryEvaluator:
     """Measures models on general coding tasks. A measurement that fails is left out."""
 
     def __init__(self, folder: ImproveFolder, experiment: Experiment) -> None:
@@ -42,7 +43,7 @@ class OrdinaryCode:
         self._experiment = experiment
 
     @property
-    def _limit(self) -> tuple[str, str]:
+    def _limit_option(self) -> tuple[str, str]:
         return "--limit", str(self._folder.read_plan().ordinary_reported)
 
     def collect_replay(self) -> None:
@@ -61,16 +62,19 @@ class OrdinaryCode:
             write_rows(folder.replay, [{"prompt": prompt, "completion": text} for prompt, text in answers], folder.path)
 
     def measure_start(self) -> None:
+        """Measure the starting model on the validation tasks and on a benchmark."""
         self.validate(Measurement.ORDINARY_VALIDATION_START)
         for benchmark in (HUMANEVAL, BUILTIN):  # if HumanEval succeeds, the step is done and the fallback is skipped
-            self._measure(Measurement.ORDINARY_START, *benchmark, *self._limit)
+            self._measure(Measurement.ORDINARY_START, *benchmark, *self._limit_option)
 
     def measure_end(self, model: Path) -> None:
+        """Measure the trained model on the same benchmark as the starting model."""
         if start := self._experiment.read(Measurement.ORDINARY_START):
             benchmark = HUMANEVAL if start["benchmark"] == "humaneval" else BUILTIN
-            self._measure(Measurement.ORDINARY_END, *benchmark, *self._limit, "--model", model)
+            self._measure(Measurement.ORDINARY_END, *benchmark, *self._limit_option, "--model", model)
 
     def validate(self, name: str, *options: str | Path) -> None:
+        """Measure a model on the validation tasks, if there are any, and store the result under `name`."""
         if count_rows(self._folder.ordinary_validation):
             self._measure(name, "run", "--prompts", self._folder.ordinary_validation, *options)
 

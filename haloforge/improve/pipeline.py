@@ -36,7 +36,7 @@ from haloforge.improve.folder import (
     write_settings,
 )
 from haloforge.improve.harm import Choice, RegressionCheck, passes_validation
-from haloforge.improve.ordinary import OrdinaryCode
+from haloforge.improve.ordinary import OrdinaryEvaluator
 from haloforge.improve.tasks import TaskMaker
 from haloforge.improve.teacher import ask_teacher
 from haloforge.judge.tasks.prompts import add_solution, read_prompts
@@ -101,7 +101,7 @@ class Pipeline:
         self._steps = Steps(folder)
         options = ("--config", self._folder.settings, "--samples", "0")
         self._experiment = Experiment(folder, self._steps, self._folder.held_out, options)
-        self._ordinary = OrdinaryCode(self._folder, self._experiment)
+        self._ordinary = OrdinaryEvaluator(self._folder, self._experiment)
         self._task_maker = TaskMaker(
             source=source,
             database=database,

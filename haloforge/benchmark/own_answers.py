@@ -45,8 +45,12 @@ def read_own_answers(path: Path, measured: Collection[Task]) -> list[Task]:
 
 def _read_passing_samples(run: RunFolder) -> Iterator[tuple[str, str, str]]:
     """Yield the task's id, the prompt and the completion of each sample that passed and was trained on."""
+    # A cycle that a deadline interrupted has samples, but is not in the statistics yet.
+    last_recorded = max((entry["cycle"] for entry in run.statistics["cycles"]), default=0)
+    interrupted = last_recorded + 1
+
     # Skip the SFT cycles, whose samples are the tasks' reference solutions.
-    cycles = [entry["cycle"] for entry in run.statistics["cycles"] if entry["cycle"] not in run.reference_cycles]
+    cycles = [cycle for cycle in range(1, interrupted + 1) if cycle not in run.reference_cycles]
     passing = _find_passing(row for cycle in cycles for row in run.rows(cycle, "kept").read())
 
     for cycle in cycles:

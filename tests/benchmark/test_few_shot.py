@@ -60,6 +60,17 @@ def test_a_run_gives_its_passing_answers_and_none_to_a_measured_task(tmp_path):
         add_own_answers(TRAINED, run)
 
 
+def test_a_run_that_ended_within_its_first_cycle_gives_its_answers(tmp_path):
+    run = finish_run(tmp_path / "run")
+    examples = read_own_answers(run, [])
+
+    file = run / "raft_statistics.json"
+    statistics = json.loads(file.read_text())
+    statistics["cycles"] = [entry for entry in statistics["cycles"] if entry["cycle"] == 0]
+    file.write_text(json.dumps(statistics))
+    assert read_own_answers(run, []) == examples
+
+
 def test_a_measured_task_is_known_by_its_text_or_by_its_id_and_the_start_of_its_text(tmp_path):
     run = finish_run(tmp_path / "run")
     first, second, third, *others = read_own_answers(run, [])

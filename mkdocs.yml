@@ -32,11 +32,13 @@ nav:
   - Home: index.md
   - Getting started:
       - getting-started/install.md
+      - getting-started/tutorial.md
       - getting-started/quickstart.md
   - Guides:
+      - guides/training.md
+      - guides/first-day.md
       - guides/your-project.md
       - guides/sql.md
-      - guides/training.md
       - guides/fine-tuning.md
       - guides/python.md
       - guides/data.md
@@ -61,6 +63,7 @@ nav:
   - Reference:
       - reference/cli.md
       - reference/config.md
+      - reference/training.md
       - reference/api.md
       - reference/tasks.md
       - reference/projects.md

@@ -5,6 +5,8 @@ from __future__ import annotations
 import io
 import json
 import os
+import re
+import shutil
 import subprocess
 import sys
 import zlib
@@ -14,8 +16,12 @@ import pyarrow
 import pyarrow.parquet
 import pytest
 
+from haloforge.core.errors import RunStopped
+from haloforge.model.checkpoint import StartPoint, find_model
+from haloforge.run.folders.run import RunFolder
 from tests.support.hub import hub
 from tests.support.paths import ROOT
+from tests.support.public_sets import read_public_set
 from tests.support.tiny_models import build_model
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("runs")]
@@ -39,12 +45,16 @@ def rows(wordings: tuple[str, ...]) -> bytes:
          "challenge_test_list": []}
         for words in wordings
     ]  # fmt: skip
+    return as_parquet(made)
+
+
+def as_parquet(made: list[dict]) -> bytes:
     file = io.BytesIO()
     pyarrow.parquet.write_table(pyarrow.Table.from_pylist(made), file)
     return file.getvalue()
 
 
-def run(name: str, place: Path, **environment: str) -> str:
+def run(name: str, place: Path, exit_code: int = 0, **environment: str) -> str:
     env = {k: v for k, v in os.environ.items() if k not in ("RAY_ADDRESS", "HF_HUB_OFFLINE")}
     env |= {
         "HALOFORGE_HOME": str(place / "home"),
@@ -56,7 +66,7 @@ def run(name: str, place: Path, **environment: str) -> str:
     done = subprocess.run(
         [EXAMPLES / name / "run.sh"], cwd=place, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     )
-    assert done.returncode == 0, done.stdout[-6000:]
+    assert done.returncode == exit_code, done.stdout[-6000:]
     return done.stdout
 
 
@@ -84,3 +94,53 @@ def test_the_full_pipeline_ends_with_a_comparison(tmp_path):
 def test_the_small_pipelines_run(name, small_base, tmp_path):
     said = run(name, tmp_path, MODEL=str(small_base / "base"), RAFT=RAFT)
     assert f"run folder: {tmp_path}" in said
+
+
+def build_contest_repositories() -> dict[str, dict[str, bytes]]:
+    """The shortest contest programs and problems of the test data, in the layout of `codeforces_cpp` on the hub."""
+    solutions = []
+    for row in sorted(read_public_set("codeforces_cpp_r1_compile"), key=lambda row: len(row["code"]))[:24]:
+        answer = f"<think>\nLet me see.\n</think>\n```cpp\n{row['code']}\n```"
+        messages = [{"role": "user", "content": row["prompt"]}, {"role": "assistant", "content": answer}]
+        solutions.append({"id": row["id"], "generation": answer, "messages": messages})
+
+    problems = []
+    for row in sorted(read_public_set("stdio_prompts"), key=lambda row: len(row["prompt"]))[:12]:
+        tests = [{"input": case["stdin"], "output": case["expected_stdout"]} for case in row["tests"]]
+        problems.append({"id": row["id"], "title": "Problem", "description": row["prompt"], "official_tests": tests})
+
+    return {
+        "open-r1/codeforces-cots": {"solutions/train-0.parquet": as_parquet(solutions)},
+        "open-r1/codeforces": {
+            "verifiable/test-0.parquet": as_parquet(problems[:6]),
+            "verifiable/train-0.parquet": as_parquet(problems[6:]),
+        },
+    }
+
+
+def test_the_first_day_prints_compile_rates_and_says_that_no_program_passed(tmp_path, monkeypatch):
+    repositories = build_contest_repositories()
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", False)
+    model = find_model("HuggingFaceTB/SmolLM2-135M-Instruct")
+    StartPoint(str(model)).fetch_weights()
+    # An adapter names a cached model by its hub id, which the stand-in for the hub does not have.
+    model = shutil.copytree(model, tmp_path / "model")
+
+    short = "--set=generation.max_new_tokens=160 --set=generation.kv_cache_gib=1"
+    with hub(repositories) as server:
+        said = run(
+            "first_day",
+            tmp_path,
+            exit_code=RunStopped.exit_code,
+            HF_ENDPOINT=server.url,
+            MODEL=str(model),
+            SFT="--lr=1e-3 --set=training.batch_size=1 --set=training.gradient_accumulation_steps=1",
+            RAFT=f"--samples=2 --set=training.min_steps=1 {short}",
+            BENCHMARK=f"--samples=2 {short}",
+        )
+    print(said)
+
+    assert "<think>" not in (tmp_path / "data/programs.jsonl").read_text()
+    assert RunFolder.read(tmp_path / "models/compiler").cycle(5)["compile_rate"] > 0
+    assert re.search(r"^sft +[\d.]+% +[\d.]+%\ncompiler +[\d.]+% +[\d.]+%$", said, re.M)
+    assert "nothing was kept in cycles 1 and 2" in said.partition("== 4.")[2]

@@ -11,8 +11,6 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import Any
 
-import sympy
-
 from haloforge.judge.verifiers.mathematics.notation import convert_to_latex
 
 _APPROXIMATION_TOLERANCE = 0.02
@@ -85,6 +83,8 @@ def _differ(left: str, right: str, parse: Parser, may_round: bool = True) -> boo
 
 def _evaluate(side: str, parse: Parser) -> Any:
     """Return the value of one side, or None if it is ambiguous or no real number."""
+    import sympy  # late, because importing it changes the process's warning filters
+
     if _NO_OPERATOR.search(side):
         return None
     readings = parse(side)

@@ -50,7 +50,7 @@ def _read_passing_samples(run: RunFolder) -> Iterator[tuple[str, str, str]]:
     interrupted = last_recorded + 1
 
     # Skip the SFT cycles, whose samples are the tasks' reference solutions.
-    cycles = [cycle for cycle in range(1, interrupted + 1) if cycle not in run.reference_cycles]
+    cycles = run.list_sampled_cycles(before=interrupted + 1)
     passing = _find_passing(row for cycle in cycles for row in run.rows(cycle, "kept").read())
 
     for cycle in cycles:

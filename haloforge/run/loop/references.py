@@ -89,14 +89,13 @@ class ReferenceStage:
         return None
 
     def _answers_bare(self) -> bool:
-        """Whether the model mostly answers with bare code. If so, the references get no Markdown fences either."""
+        """Whether the model mostly writes its code without a Markdown fence. If so, the references get none either."""
         if self.control_of:
             return bool(self.control_of.statistics["run"].get("bare_references"))
 
-        answers = self._read_start_answers()
-        fenced = [row for row in answers if "```" in row["completion"]]
-        bare = [row for row in answers if "```" not in row["completion"] and _is_only_a_program(row)]
-        return len(bare) > len(fenced)
+        answers_with_code = [row["completion"] for row in self._read_start_answers() if row["status"] != NO_CODE]
+        fenced_count = sum("```" in answer for answer in answers_with_code)
+        return fenced_count < len(answers_with_code) / 2
 
     def _read_start_answers(self) -> list[dict[str, Any]]:
         _, verdicts = self.folder.validation_rows(Checkpoint(0))
@@ -112,7 +111,3 @@ class ReferenceStage:
 
         self.checkpoints.store()
         log.info("SFT has ended, and RAFT starts from the best checkpoint: the model %s", best.moment)
-
-
-def _is_only_a_program(verdict: dict[str, Any]) -> bool:
-    return verdict["status"] != NO_CODE and verdict["completion"].strip() in (verdict["code"] or "")

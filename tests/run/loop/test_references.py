@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from haloforge.config.raft import EvaluationBlock, RaftEarlyStoppingBlock
 from haloforge.core.errors import RunStopped
+from haloforge.core.records import NO_CODE
 from haloforge.progress.listeners import format_counts
 from haloforge.progress.stages import ProgressListener
 from haloforge.run.folders.statistics import make_split
@@ -94,9 +97,26 @@ def test_after_references_that_harm_raft_goes_on_from_the_start_at_the_whole_rat
     assert run.trainer.updates[-1][2] == 0.001
 
 
-@pytest.mark.parametrize(("word", "trained_on"), [("", "good reference"), (" ```code```", "good ```reference```")])
-def test_references_have_a_fence_only_if_the_models_own_answers_do(tmp_path, word, trained_on):
-    play(run := make(tmp_path, (0.1, 0.6, 0.6), word))
+@pytest.mark.parametrize(
+    ("word", "trained_on"),
+    [
+        ("", "good reference"),
+        ("; that is the query", "good reference"),
+        (" ```code```", "good ```reference```"),
+        (" and no code", "good ```reference```"),
+    ],
+)
+def test_references_lose_their_fence_if_the_model_writes_code_without_one(tmp_path, word, trained_on):
+    class Extracting(FakeVerifier):
+        async def verify(self, sample, prompt):
+            verdict = await super().verify(sample, prompt)
+            if "no code" in sample.text:
+                return replace(verdict, success=False, status=NO_CODE, code="")
+            return replace(verdict, code=sample.text.partition(";")[0])  # as for SQL
+
+    run = make(tmp_path, (0.1, 0.6, 0.6), word)
+    run.verifier = Extracting()
+    play(run)
     assert {row["completion"] for row in run.folder.rows(1, "kept").read()} == {trained_on}
 
 

@@ -142,6 +142,13 @@ class Checkpoints:
         """Roll back to the best checkpoint and return it. Call `store` to persist this."""
         return self._lineage.roll_back(healthy_before).checkpoint
 
+    def select_healthy(self, healthy_before: float) -> None:
+        """Make the best checkpoint before a collapse the run's model. If there is none, that is the starting model."""
+        self.roll_back(healthy_before)
+        self.store()
+        if self.folder.statistics["best_cycle"] is None:
+            link_final_model(self.folder, Checkpoint(0), self.answering.weights.start_adapter)
+
     def store(self) -> None:
         """Record which checkpoints are abandoned or removed, link `final_model`, and delete unneeded weights."""
         if not self._entries[1:]:

@@ -75,6 +75,7 @@ class Evaluator:
         """Measure `final_model`, unless that was done. Raises TimeIsUp."""
         if self.folder.best.cycle:
             await self._measure(self.folder.best)
+        self.folder.statistics["run"].pop("is_open", None)
 
     @property
     def expected_seconds(self) -> float:

@@ -9,6 +9,7 @@ from haloforge.run.folders.statistics import Statistics
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.diagnostics import warn_of_trouble
 from haloforge.run.loop.resuming import is_cycle_trained
+from haloforge.run.loop.rollback import RewardsCollapsed
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.selection import select_samples
 from haloforge.run.loop.stopping import schedule_cycles, schedule_updates, stop_if_nothing_kept
@@ -27,11 +28,14 @@ async def run_raft(run: RaftRun) -> Statistics:
         await run.checkpoints.validate_start()
         await run.evaluator.complete_cycle(0)
 
-        open_cycle = await train_cycles(run)
+        try:
+            open_cycle = await train_cycles(run)
+        except* RewardsCollapsed:
+            await close_after_collapse(run)
+            raise
 
         await run.checkpoints.validate_newest(open_cycle)
         await run.evaluator.evaluate_selected()
-        run.folder.statistics["run"].pop("is_open", None)
 
     await run.close()
     stop_if_nothing_kept(run.folder, run.config)
@@ -71,3 +75,10 @@ async def train_updates(run: RaftRun, number: int) -> Cycle:
 
             await run.checkpoints.validate_update(cycle)  # only if the validation interval has passed
     return cycle
+
+
+async def close_after_collapse(run: RaftRun) -> None:
+    """Test the best healthy checkpoint. The newest weights are broken, so they are not validated."""
+    with suppress(TimeIsUp):  # the deadline must not hide why the run stopped
+        await run.evaluator.evaluate_selected()
+    await run.close()

@@ -14,6 +14,10 @@ from haloforge.run.loop.collapse import Collapse, find_collapse
 from haloforge.run.loop.cycle import Cycle
 
 
+class RewardsCollapsed(RunStopped):
+    """The rewards have collapsed, and no rollback is left."""
+
+
 @dataclass(frozen=True)
 class RollbackGuard:
     checkpoints: Checkpoints
@@ -26,7 +30,7 @@ class RollbackGuard:
         """Roll back after a reward collapse or a validation regression, at most `raft.max_undos` times.
 
         Raises:
-            RunStopped: the rewards have collapsed, and no rollback is left.
+            RewardsCollapsed: no rollback is left. The best healthy checkpoint is selected.
         """
         if self.is_control or cycle.is_sft:
             return None
@@ -51,9 +55,8 @@ class RollbackGuard:
             return self._roll_back(cycle, entry, self._describe(collapse), healthy_before)
 
         # No rollback is left: keep the best healthy checkpoint, and stop.
-        self.checkpoints.roll_back(healthy_before)
-        self.checkpoints.store()
-        raise RunStopped(
+        self.checkpoints.select_healthy(healthy_before)
+        raise RewardsCollapsed(
             f"the training has broken the model: in update {entry['update']} of cycle {cycle.number}, "
             f"{self._describe(collapse)}; lower training.learning_rate. {self.checkpoints.describe_selected()}"
         )

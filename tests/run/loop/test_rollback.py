@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from haloforge.config.deadline import TimeIsUp
 from haloforge.core.errors import RunStopped
 from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, validate_on
 from tests.support.fakes import CutOff, FakeTrainer, prompt, read_adapter
@@ -120,6 +121,34 @@ def test_with_no_rollback_left_a_collapse_stops_the_run_and_its_best_model_is_ke
         with pytest.raises(RunStopped, match=r"has broken the model: in update 10 .*learning_rate.*final_model"):
             play(make(tmp_path, "wrong", broken=broken, breaking=(5, 9), max_undos=1))
     assert read_adapter(tmp_path / "final_model") not in broken
+
+
+@pytest.mark.parametrize("overlaps", [False, True])
+def test_a_run_that_a_collapse_stops_tests_its_selected_model(tmp_path, overlaps):
+    run = make(tmp_path, "wrong", overlaps, max_undos=0)
+    with pytest.raises(RunStopped, match="has broken the model"):
+        play(run)
+
+    assert "100% of 4 held-out tasks are solved after update 4 of cycle 1" in read_ending(tmp_path, state="stopped")
+    assert "Its greedy answers solve 1.000" in (tmp_path / "final_model/README.md").read_text()
+
+
+def test_a_deadline_in_the_test_after_a_collapse_does_not_hide_the_stop(tmp_path):
+    async def run_out_of_time():
+        raise TimeIsUp
+
+    run = make(tmp_path, "wrong", max_undos=0)
+    run.evaluator.__dict__["evaluate_selected"] = run_out_of_time
+    with pytest.raises(RunStopped, match="has broken the model"):
+        play(run)
+
+
+def test_a_collapse_that_stops_a_run_before_its_first_checkpoint_selects_the_starting_model(tmp_path):
+    run = validate_on(make(tmp_path, "wrong", max_undos=0), VALIDATION, interval=9999)
+    with pytest.raises(RunStopped, match="The starting model is unchanged"):
+        play(run)
+
+    assert read_ending(tmp_path, state="stopped").startswith("No gain: final_model is the starting model")
 
 
 def test_with_no_rollback_left_a_loss_in_validation_leaves_the_best_model_selected_and_tested(tmp_path):

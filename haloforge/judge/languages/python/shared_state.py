@@ -20,15 +20,22 @@ from haloforge.judge.languages.python.plan import Suite
 _FILE_FUNCTIONS = frozenset((
     "os.remove", "os.unlink", "os.mkdir", "os.makedirs", "os.rmdir", "os.rename", "os.listdir", "os.stat", "os.chdir",
     "os.path.exists", "os.path.isfile", "os.path.isdir", "os.path.getsize", "zipfile.ZipFile", "tarfile.open",
-    "gzip.open", "shelve.open",
+    "gzip.open", "shelve.open", "os.walk", "os.scandir", "glob.glob", "glob.iglob",
 ))  # fmt: skip
 _FILE_MODULES = ("tempfile.", "shutil.")
 _PATH_METHODS = frozenset(("write_text", "write_bytes", "read_text", "read_bytes", "touch", "mkdir", "exists"))
 _FILE_FIXTURES = frozenset(("tmp_path", "tmpdir", "tmp_path_factory"))
+_DECIMAL_CONTEXT_FUNCTIONS = frozenset(("decimal.getcontext", "decimal.setcontext", "decimal.localcontext"))
 _USES_ENVIRONMENT = "environ|getenv|expandvars|expanduser"
 _FORWARDED = ("sys.stdout", "sys.stderr")
 """The answer's output is forwarded to the tests' process, so tests may replace these streams there."""
-_SHARED_STATE_HINTS = re.compile(r"open|os\b|file|shutil|sqlite3|pathlib|tmp|patch|sys\b|seed|builtins|import")
+_CAPTURES_LOGS = re.compile(r"\b(?:assert(?:No)?Logs|caplog)\b")
+_CAPTURES_WARNINGS = re.compile(
+    r"\b(?:assertWarns(?:Regex)?|recwarn|pytest\.warns|deprecated_call|catch_warnings\(record)\b"
+)
+_SHARED_STATE_HINTS = re.compile(
+    r"open|os\b|file|shutil|sqlite3|pathlib|glob|tmp|patch|sys\b|seed|context|builtins|import"
+)
 """Most tests have none of these words, and need not be parsed."""
 
 
@@ -44,6 +51,7 @@ class _Channel(NamedTuple):
 _FILES = _Channel(
     "use files", r"open|os|pathlib|shutil|glob|sqlite3|shelve|logging|exists|\w*[fF]ile|(?:read|write|load|save|to_)\w*"
 )
+_ANY_NAME = r"\w+"
 _MENTIONS_FILE = re.compile(r"file|path|folder|director|database|\bdisk\b|\w\.[a-z]{2,4}\b", re.I)
 
 
@@ -53,6 +61,12 @@ def explain_shared_state(task: Task, suite: Suite, reference: str | None) -> str
     test_files = [text for name, text in task.files.items() if name in test_paths]
     channels: list[_Channel] = []
     for text in (task.tests, *test_files):
+        # These count whatever the reference does, because tests may check that nothing is logged or warned of.
+        if _CAPTURES_LOGS.search(text):
+            channels.append(_Channel("capture logs", _ANY_NAME))
+        if _CAPTURES_WARNINGS.search(text):
+            channels.append(_Channel("capture warnings", _ANY_NAME))
+
         tree = parse_python(text) if _SHARED_STATE_HINTS.search(text) else None
         if tree:
             channels += _list_channels(tree, has_files=bool(task.files))
@@ -97,6 +111,9 @@ def _list_channels(tree: ast.Module, has_files: bool) -> Iterator[_Channel]:
     draws = {name for name, _ in calls if name.startswith("random.")}
     if draws == {"random.seed"}:
         yield _Channel("seed the module random", "random")
+
+    if any(name in _DECIMAL_CONTEXT_FUNCTIONS for name, _ in calls):
+        yield _Channel("use the context of the module decimal", "[Dd]ecimal")
 
     replaced = [_find_replaced(name, call, imported) for name, call in calls]
     stores = [node for node in nodes if isinstance(getattr(node, "ctx", None), ast.Store | ast.Del)]

@@ -182,6 +182,25 @@ def _bind(suite: dict[str, Any], ask: Callable[[str], Any], namespace: dict[str,
         with contextlib.suppress(AttributeError):
             namespace[name] = ask(name)
 
+    if suite["reassigned"]:
+        namespace["__builtins__"] = _BuiltinsWithVariables(suite["reassigned"], ask)
+        for name in suite["reassigned"]:
+            namespace.pop(name, None)
+
+
+class _BuiltinsWithVariables(dict[str, Any]):
+    """Python looks a missing global up in the builtins. These get the answer's variables anew at each look-up."""
+
+    def __init__(self, variables: list[str], ask: Callable[[str], Any]) -> None:
+        super().__init__({name: value for name, value in vars(builtins).items() if name not in variables})
+        self._variables = variables
+        self._ask = ask
+
+    def __missing__(self, name: str) -> Any:
+        if name not in self._variables:
+            raise KeyError(name)
+        return self._ask(name)
+
 
 def _code(text: str) -> types.CodeType:
     return marshal.loads(base64.b64decode(text))

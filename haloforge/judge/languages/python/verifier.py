@@ -261,6 +261,8 @@ class PythonTests(Verifier):
         return JudgingMode(None, why_not=why_not)
 
     def _run_reference(self, code: str, task: Task, mode: JudgingMode) -> SuiteRun:
+        assert mode.suite
+        mode = replace(mode, suite=plans.mark_reassigned(mode.suite, code))
         judge = self._run_split if mode.trust == SPLIT else self._run_in_process
         set_fields = ("reached", "hidden", "changed")
 
@@ -371,10 +373,12 @@ class PythonTests(Verifier):
 
     def _run(self, code: str, task: Task, mode: JudgingMode, cpu_s: float) -> SuiteRun:
         assert mode.suite
+        suite = plans.mark_reassigned(mode.suite, code)
+        mode = replace(mode, suite=suite)
         judge = self._run_split if mode.trust == SPLIT else self._run_in_process
         run = judge(code, task, mode, cpu_s)
 
-        suite_with_helpers = plans.add_answer_helpers(mode.suite, code) if run.status == r.PASSED else None
+        suite_with_helpers = plans.add_answer_helpers(suite, code) if run.status == r.PASSED else None
         if suite_with_helpers:
             rerun = judge(code, task, replace(mode, suite=suite_with_helpers), cpu_s)
             run = replace(rerun, cpu_s=run.cpu_s + rerun.cpu_s)

@@ -294,6 +294,13 @@ def _default(value: collections.defaultdict[Any, Any], writer: Writer, depth: in
     return {"D": [made, _pairs(value, writer, depth)]}
 
 
+def _datetime(value: datetime.datetime, writer: Writer, depth: int) -> Any:
+    # The ISO form has only the offset. Arithmetic across summer time needs the zone, which a ZoneInfo's key names.
+    zone_key = getattr(value.tzinfo, "key", None) if type(value.tzinfo).__name__ == "ZoneInfo" else None
+    zone_name = value.tzname() if type(value.tzinfo) is datetime.timezone else None
+    return {"T": [value.isoformat(), value.fold, zone_key, zone_name]}
+
+
 _WRITERS: dict[type, Callable[[Any, Writer, int], Any]] = {
     tuple: lambda v, w, d: {"t": _items(v, w, d)},
     dict: _dict,
@@ -311,7 +318,7 @@ _WRITERS: dict[type, Callable[[Any, Writer, int], Any]] = {
     decimal.Decimal: lambda v, w, d: {"M": str(v)},
     pathlib.PosixPath: lambda v, w, d: {"P": str(v)},
     re.Pattern: lambda v, w, d: {"p": [w.write(v.pattern, d), v.flags]},
-    datetime.datetime: lambda v, w, d: {"T": v.isoformat()},
+    datetime.datetime: _datetime,
     datetime.date: lambda v, w, d: {"Y": v.isoformat()},
     datetime.time: lambda v, w, d: {"h": v.isoformat()},
     datetime.timedelta: lambda v, w, d: {"l": [v.days, v.seconds, v.microseconds]},
@@ -447,6 +454,21 @@ class Reader:
         self.nan = self.nan or found.is_nan()
         return found
 
+    def _datetime(self, value: Any, depth: int) -> datetime.datetime:
+        text, fold, zone_key, zone_name = value
+        moment = datetime.datetime.fromisoformat(_expect(str, text)).replace(fold=_expect(int, fold))
+        offset = moment.utcoffset()
+        if zone_key is not None:
+            import zoneinfo  # late, because few tasks need it and every sandbox would hold it
+
+            try:
+                return moment.replace(tzinfo=zoneinfo.ZoneInfo(_expect(str, zone_key)))
+            except OSError:
+                raise InvalidMessage("an invalid time zone") from None
+        if offset is not None and zone_name not in (None, moment.tzname()):
+            return moment.replace(tzinfo=datetime.timezone(offset, _expect(str, zone_name)))
+        return moment
+
     def _named(self, value: Any, depth: int) -> Any:
         name, fields, items = value
         words = (name, *fields)
@@ -513,7 +535,7 @@ _READERS: dict[str, Callable[[Reader, Any, int], Any]] = {
     "M": Reader._decimal,
     "P": lambda r, v, d: pathlib.PosixPath(_expect(str, v)),
     "p": lambda r, v, d: re.compile(r._read(v[0], d), _expect(int, v[1])),
-    "T": lambda r, v, d: datetime.datetime.fromisoformat(_expect(str, v)),
+    "T": Reader._datetime,
     "Y": lambda r, v, d: datetime.date.fromisoformat(_expect(str, v)),
     "h": lambda r, v, d: datetime.time.fromisoformat(_expect(str, v)),
     "l": lambda r, v, d: datetime.timedelta(*r._integers(v, d)),

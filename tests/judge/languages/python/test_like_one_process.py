@@ -155,6 +155,16 @@ def judge(verifier, code, tests, **fields):
             "f()['a'].append(1)\nassert f() == {'a': [1]}",
             "kept = []\ndef f(): return {'a': kept}", "def f(): return {'a': []}",
         ),
+        (
+            "from datetime import datetime\nfrom zoneinfo import ZoneInfo\n"
+            "assert str(f(datetime(2024, 3, 30, 12, tzinfo=ZoneInfo('Europe/Berlin')))).endswith('12:00:00+02:00')",
+            "def f(moment): return moment.replace(day=31)", "def f(moment): return moment.replace(day=29)",
+        ),
+        (
+            "assert f().tzname() == 'CET'",
+            "from datetime import *\ndef f(): return datetime(2024, 1, 1, tzinfo=timezone(timedelta(hours=1), 'CET'))",
+            "from datetime import *\ndef f(): return datetime(2024, 1, 1, tzinfo=timezone(timedelta(hours=1)))",
+        ),
         ("assert f() is f()", "class A: pass\na = A()\ndef f(): return a", "class A: pass\ndef f(): return A()"),
         (
             "from decimal import Decimal\nassert f(3) is Decimal",
@@ -165,6 +175,29 @@ def judge(verifier, code, tests, **fields):
 def test_types_and_identities_cross(verifier, tests, right, wrong):
     verdicts = [judge(verifier, code, tests) for code in (right, wrong)]
     assert [(verdict.success, verdict.trust) for verdict in verdicts] == [(True, "split"), (False, "split")]
+
+
+WITHDRAW = "balance = 100\ndef f(amount):\n    global balance\n    if amount <= balance:\n        balance -= amount\n"
+BALANCE_ASSERTS = "f(30)\nassert balance == 70\nf(500)\nassert balance == 70"
+BALANCE_UNITTEST = (
+    "import unittest\nclass Test(unittest.TestCase):\n"
+    "    def test_it(self):\n        f(30)\n        f(500)\n        self.assertEqual(balance, 70)"
+)
+
+
+@pytest.mark.parametrize("tests", [BALANCE_ASSERTS, BALANCE_UNITTEST], ids=["asserts", "unittest"])
+@pytest.mark.parametrize(
+    ("fields", "trust"),
+    [
+        ({}, "split"),
+        ({"in_process": True}, "in_process"),
+        ({"prompt": 'balance = 100\ndef f(amount):\n    """Withdraw."""\n', "reference": WITHDRAW}, "split"),
+    ],
+)
+def test_the_tests_see_the_current_value_of_a_global_variable(verifier, tests, fields, trust):
+    overdraws = WITHDRAW.replace("amount <= balance", "True")
+    verdicts = [judge(verifier, code, tests, **fields) for code in (WITHDRAW, overdraws)]
+    assert [(verdict.success, verdict.trust) for verdict in verdicts] == [(True, trust), (False, trust)]
 
 
 def test_what_the_prompt_imports_is_not_taken_from_the_answer(verifier):
@@ -202,6 +235,23 @@ def test_what_the_prompt_imports_is_not_taken_from_the_answer(verifier):
         (
             "import io, sys\nsys.stdin = io.StringIO('4')\nassert f() == 4",
             "def f(): return int(input())", "def f(): return 0",
+        ),
+        (
+            "import glob\nf('a.txt')\nassert glob.glob('*.txt') == ['a.txt']",
+            "def f(path): open(path, 'w').close()", "def f(path): pass",
+        ),
+        (
+            "import unittest\nclass Test(unittest.TestCase):\n"
+            "    def test_it(self):\n        with self.assertNoLogs():\n            f()",
+            "def f(): pass", "import logging\ndef f(): logging.warning('low')",
+        ),
+        (
+            "import warnings\nwith warnings.catch_warnings(record=True) as caught:\n    f()\nassert not caught",
+            "def f(): pass", "import warnings\ndef f(): warnings.warn('low')",
+        ),
+        (
+            "import decimal\ndecimal.getcontext().prec = 2\nassert str(f()) == '0.33'",
+            "import decimal\ndef f(): return decimal.Decimal(1) / 3", "def f(): return 1 / 3",
         ),
         (
             "import random\nrandom.seed(1)\na = f()\nrandom.seed(1)\nassert f() == a",

@@ -30,6 +30,7 @@ from haloforge.judge.languages.python.plan.names import (
     COMPARISON_HELPERS,
     divide_names,
     find_globals,
+    find_reassigned_globals,
     refuse_checks_from_answer,
     require_use,
 )
@@ -59,6 +60,12 @@ def add_answer_helpers(suite: Suite, code: str) -> Suite | None:
     redefined = [name for name in suite.helpers if name in answer_functions]
     changed = [name for name in redefined if answer_functions[name] != suite.helpers[name]]
     return replace(suite, asked=(*suite.asked, *changed)) if changed else None
+
+
+def mark_reassigned(suite: Suite, code: str) -> Suite:
+    """Return a suite whose tests see the current values of the global variables that this code changes."""
+    reassigned = find_reassigned_globals(code).intersection(suite.asked)
+    return replace(suite, reassigned=tuple(sorted(reassigned)))
 
 
 def _dump_functions(code: str) -> dict[str, str]:

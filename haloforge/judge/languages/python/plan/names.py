@@ -53,8 +53,9 @@ def divide_names(
     # Provide the prompt's code and the reference's imports, then the imports that the tests omit.
     lines: list[str] = []
     given: set[str] = set()
+    answers_own = find_reassigned_globals(reference or "").union(entry_points)
     for node in [*assembling.find_given_code(task, entry_points), *reference_imports]:
-        new_names = assembling.find_bound_names(node) - given - set(entry_points)
+        new_names = assembling.find_bound_names(node) - given - answers_own
         if new_names:
             given |= new_names
             text = ast.unparse(node)
@@ -90,6 +91,14 @@ def _read_reference(reference: str | None) -> tuple[list[ast.stmt], set[str]]:
         else:
             names |= assembling.find_bound_names(node)
     return imports, names
+
+
+def find_reassigned_globals(code: str) -> set[str]:
+    """Return the names in the code's `global` statements."""
+    tree = parse_python(code) if "global" in code else None
+    if tree is None:
+        return set()
+    return {name for node in ast.walk(tree) if isinstance(node, ast.Global) for name in node.names}
 
 
 def _try_import(statement: str) -> str:

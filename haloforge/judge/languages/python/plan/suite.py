@@ -37,6 +37,8 @@ class Suite:
     answer cannot replace it."""
     asked: tuple[str, ...] = ()
     """Names that the tests use and that only the answer defines."""
+    reassigned: tuple[str, ...] = ()
+    """Those of `asked` that the answer's functions assign to. The tests must read them anew at each use."""
     helpers: Mapping[str, str] = field(default_factory=dict)
     """The functions of `given` that the tests use: name → AST dump."""
     modules: tuple[str, ...] = ("solution",)
@@ -60,7 +62,7 @@ class Suite:
 
     def spec(self) -> dict[str, Any]:
         """Return the suite as JSON data for haloforge.judge.languages.python.suites."""
-        names = ("kind", "text", "path", "asked", "modules", "targets", "discover", "compares_identity")
+        names = ("kind", "text", "path", "asked", "reassigned", "modules", "targets", "discover", "compares_identity")
         code = {name: base64.b64encode(getattr(self, name)).decode() for name in ("program", "given")}
         return {name: getattr(self, name) for name in names} | code
 

@@ -119,7 +119,8 @@ class MathVerifier(Verifier):
             final = final[-MAX_ANSWER_CHARACTERS:]
 
         unlabelled = words.remove_short_label(texts.open_list_of_one(final))
-        if all(map(_WHOLE_NUMBER.fullmatch, [unlabelled, *accepted])):  # integers need no sandbox
+        are_all_numbers = len(formulas) == len(accepted) and all(map(_WHOLE_NUMBER.fullmatch, [unlabelled, *accepted]))
+        if are_all_numbers:  # integers need no sandbox
             return final, _Comparison(int(unlabelled) in map(int, accepted))
 
         options = words.list_options(task.text, accepted[0])

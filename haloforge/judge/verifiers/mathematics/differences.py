@@ -14,8 +14,11 @@ _RELIABLE_DIGITS = 14
 """Later digits of a decimal may be the rounding noise of a float."""
 _DECIMAL = re.compile(r"-?\d{1,30}\.\d{1,60}(?:[eE][-+]?\d{1,3})?", re.A)
 _HEXADECIMAL = re.compile(r"[\da-f]+", re.I)
+_NUMERAL_WITH_BASE = re.compile(r"(?<![\w.\\])(?P<digits>[\da-z]+(?:\.[\da-z]+)?) ?_\{? ?(?P<base>\d+) ?\}?", re.I)
+"""`1011_2` or `1A3_{16}`."""
 _QUANTITY = re.compile(rf"{NUMBER} ([a-z]{{2,}})", re.I)
 _FRACTION = re.compile(r"-?(?:(\d{1,30}) ?/ ?(\d{1,30})|\\[dt]?frac\{-?(\d{1,30})\}\{(\d{1,30})\})")
+_MENTIONS_BASE = re.compile(r"\b(?:base|hex|hexadecimal)\b", re.I)
 _ASKS_TO_REDUCE = re.compile(r"\b(?:lowest terms|simplest form|simplify|(?:reduced|simplified|common) fraction)", re.I)
 
 
@@ -26,6 +29,7 @@ def differs_plainly(given: str, expected: str, question: str) -> bool:
     return (
         _has_other_digits(given, expected)
         or _is_other_hexadecimal(given, expected)
+        or _is_other_numeral(given, expected, question)
         or _has_other_unit(given, expected)
         or _is_reordered(given, expected)
         or (_can_be_reduced(given) and bool(_ASKS_TO_REDUCE.search(question)))
@@ -49,6 +53,19 @@ def _is_other_hexadecimal(given: str, expected: str) -> bool:
     if re.fullmatch(NUMBER, expected) or not (_HEXADECIMAL.fullmatch(expected) and _HEXADECIMAL.fullmatch(given)):
         return False
     return given.lower() != expected.lower()
+
+
+def _is_other_numeral(given: str, expected: str, question: str) -> bool:
+    """Whether a numeral has other digits or another base. math-verify drops the base, and multiplies letters."""
+    expected_numeral = _NUMERAL_WITH_BASE.fullmatch(expected)
+    if not expected_numeral or not (expected.partition("_")[0].isdigit() or _MENTIONS_BASE.search(question)):
+        return False  # `2x_1` is a product
+
+    expected_digits = expected_numeral["digits"].lower()
+    numerals = [(digits.lower(), base) for digits, base in _NUMERAL_WITH_BASE.findall(given)]
+    if numerals:
+        return (expected_digits, expected_numeral["base"]) not in numerals
+    return given.isalnum() and given.lower() != expected_digits
 
 
 def _has_other_unit(given: str, expected: str) -> bool:

@@ -34,7 +34,7 @@ _ENUMERATION = re.compile(r"\d\$?(?:,? and|,|;| to) \$?-?\d|\b(?:least|most|than
 _FORMULA = re.compile(r"(?:(?<![a-zA-Z])[a-z](?![a-zA-Z])|\\[a-z]+|[\d.+*/^(){} -])+")
 # A trailing variable that could be mistaken for a unit, such as the t of 3t.
 _LAST_VARIABLE = re.compile(r"(?:(?<=[\d}])|(?<=[-+<>=] ))(?:ab|bc|[cdghlmost])$")
-_NO_FORMULA = re.compile(r"(?<![\w^_])0[xob][\da-fA-F]|(?<![\w^_.])[\d.]+(?:\s|\\[,; ])+\d+(?![\d/])")
+_NO_FORMULA = re.compile(r"(?<![\w^_])0[xob][\da-fA-F]|(?<![\w^_.])[\d.]+(?:\s|~|\\[,; ]|\\q?quad)+\d+(?![\d/])")
 """math-verify would read `0x2c` as a product with zero, and `6 2 8` as a sum."""
 _NUMBER_WORDS = "zero one two three four five six seven eight nine ten eleven twelve".split()  # noqa: SIM905
 

@@ -13,7 +13,7 @@ from haloforge.judge.verifiers.mathematics import words
 
 NUMBER = r"[-+−]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d+)?"
 
-_LATEX = re.compile(r"\\(?!text)[a-zA-Z{}%$]|\^|\w_[\w{]|\d\\[,;! ]+\d|\{,\}")
+_LATEX = re.compile(r"\\(?!text|q?quad)[a-zA-Z{}%$]|\^|\w_[\w{]|\d\\[,;! ]+\d|\{,\}")
 _SUBSCRIPT = re.compile(r"_\{[^{}]*\}")
 _PLAIN_FORMULA = re.compile(r"[\w\s.,;:!'%|+\-*/=<>()\[\]{}√∛∞×·⋅÷−–≤≥≠±∪∩°€£¥₹，（）．－／％]+")
 _COMMAND = re.compile(r"\\(?:begin|end|operatorname)\{[^{}]*\}(?:\{[lcr|]+\})?|\\[a-zA-Z]+")
@@ -33,6 +33,8 @@ _VALUE_OR_OPERATOR = re.compile(r"[\d+\-*/=<>!|√∞π¼-¾≤≥≠]")
 _VARIABLES = re.compile(r"[(\[{]?[^\W\d_](?:, ?[^\W\d_])*[)\]}]?")
 _GROUPED_DIGITS = re.compile(r"-?[1-9]\d{0,2}(?: \d{3})* 0\d\d(?: \d{3})*")
 """Digits grouped by spaces: `12 000`. Only a group with a leading 0 distinguishes this from a sequence of numbers."""
+_PADDED_DIGITS = re.compile(r"0(?:\d|\d{3,})")
+"""Digits whose leading zeros count: `00000101`. Three digits are a number, because AIME pads its answers so."""
 _MIXED_NUMBER = re.compile(r"-?\d+ \d+/\d+")
 _WHOLE_NUMBERS_AND_OPERATORS = re.compile(r"[\d\s()+\-*/×·÷]+")
 _FRACTION = re.compile(r"[-( ]*\d+[) ]*/[-( ]*\d+[) ]*")
@@ -51,7 +53,8 @@ _NON_FORMULA = re.compile("|".join(_NON_FORMULA_PATTERNS))
 _ASKS_FOR_LETTER_DIGITS = re.compile(r"\bhex(?:adecimal)?\b|\bbase[- ]?(?:1[1-9]|[23]\d)\b", re.I)
 _ASKS_FOR_ORDER = re.compile(
     r"(?<!any )\b(?:order|sort(?:ed)?|(?:re)?arrange|rank|respectively|(?:a|de)scending|traversal|path|visit\w*)\b"
-    r"|\b(?:smallest|least|largest|greatest) to\b|\b(?:first|next|last) \w+ (?:terms|numbers|elements)\b|依次|顺序",
+    r"|\b(?:smallest|least|lowest|largest|greatest|highest) (?:to|first)\b|\b(?:starting|beginning) with the\b"
+    r"|, (?:in|de)creasing\b|\b(?:first|next|last) \w+ (?:terms|numbers|elements)\b|依次|顺序",
     re.I,
 )
 _ASKS_FOR_SET = re.compile(
@@ -64,7 +67,7 @@ _ASKS_FOR_SET = re.compile(
 def is_mathematics(expected: str, question: str = "") -> bool:
     """Whether an expected answer is compared by its value. Otherwise it is compared as text."""
     bare = remove_markup(expected)
-    if "\n" in bare or words.is_in_words(bare):
+    if "\n" in bare or words.is_in_words(bare) or _PADDED_DIGITS.fullmatch(bare):
         return False
     if re.fullmatch(r"-?(?:0[a-zA-Z]|1[a-fA-F])\w*", bare) and not re.fullmatch(NUMBER, bare):
         return False  # nobody writes 0 or 1 as a factor

@@ -40,7 +40,7 @@ def _normalise(text: str) -> list[str]:
     is_grid = "\n" in text or text.endswith("..") or not re.search(r"[^\W_]", text)
     if not is_grid:
         text = remove_markup(text)
-    if re.search(r"\\text|\\ ", text):
+    if re.search(r"\\text|\\ |\\q?quad", text):
         text = "\n".join(map(remove_styles, text.split("\n")))
 
     # JSON and Python print the same list with other quotation marks and line breaks.

@@ -36,6 +36,13 @@ def passes():
         ("6 2 8 1", "**6  2 8 1**.", "6 1 8 2"),
         ("6 2 8 1", "Answer: 6 2 8 1", "17"),
         ("17", "17.0", "6 2 8 1"),
+        (r"6 \quad 2 \quad 8", "6 2 8", r"6 \quad 8 \quad 2"),
+        ("16", "16.0", r"6 \quad 2 \quad 8"),
+        ("00000101", "**00000101**", "101"),
+        ("025", "25", "52"),
+        ("1011_2", "1011_{2}", "1011_3"),
+        ("40_{9}", "40", "40_8"),
+        ("2x_1", r"x_1 \cdot 2", "2x_2"),
         ("3 -2", "`3 -2`", "1"),
         ("712 345", "712 345.", "712345"),
         ("1 000 000", "10^6", "1"),
@@ -110,6 +117,8 @@ def test_several_lines_are_found_in_a_reply(passes, reply):
         ("Solve x^2 = 4x - 3.", True),
         ("Name two odd numbers below 4, in any order.", True),
         ("Give the roots of x^2 - 4x + 3 in increasing order.", False),
+        ("List all divisors of 3 from lowest to highest.", False),
+        ("List all divisors of 3, starting with the smallest.", False),
         ("Solve the puzzle: which values does the program print?", False),
     ],
 )
@@ -128,6 +137,12 @@ def test_a_brace_behind_a_label_belongs_to_the_answer_unless_it_ends_latex(passe
     assert not passes(reply, ">")
     assert passes(r"\text{The \emph{final} answer is } up", "up")
     assert passes(r"{\bf Answer: } up", "up")
+
+
+def test_the_digits_of_a_numeral_with_a_base_are_no_product(passes):
+    replies = ("1A3_{16}", "1A3", "3A1_{16}", "3A1")
+    verdicts = [passes(rf"\boxed{{{reply}}}", "1A3_{16}", "Convert 419 to hexadecimal.") for reply in replies]
+    assert verdicts == [True, True, False, False]
 
 
 def test_a_fraction_must_be_reduced_where_the_question_says_so(passes):

@@ -83,7 +83,7 @@ def test_flags_that_no_compiler_would_get_are_refused(auto, language, tests):
         auto.check([parse_task({"prompt": "Write f.", "language": language, "tests": tests, "cflags": "-N"})])
 
 
-@pytest.mark.parametrize("field", ["test_case_list", "test_list", "more_asserts", "plus_tests"])
+@pytest.mark.parametrize("field", ["test_case_list", "test_list", "more_asserts", "plus_tests", "fail_to_pass_tests"])
 def test_a_further_list_of_asserts_is_run(auto, field):
     task = parse_task(DISTANCE | {field: ["assert distance(2, 5) == 3"]})
     assert parse_task(format_prompt_row(task)) == task
@@ -101,6 +101,7 @@ def test_the_tests_of_a_row_are_run_beside_its_test_list():
         ("test_case_list", ["assert candidate(2, 5) == 3"]),
         ("plus_test", "def check(f):\n    assert f(2, 5) == 3"),
         ("more_cases", [{"input": "2 5", "output": "3"}]),
+        ("more_tests", [["2 5", "3"]]),
         ("edges", ["assert distance(2, 5) == 3"]),
     ],
 )
@@ -119,7 +120,20 @@ def test_a_solution_is_judged_beside_a_reply_only_if_it_was_taken_from_it(field)
     row = {"tests": "assert half(8) == 4", "solution": "def half(n):\n    return n // 2"}
     with pytest.raises(BadInput, match=f'"solution" and "{field}"'):
         parse_answer(row | {field: "```python\ndef half(n):\n    return n - 2\n```"})
+    with pytest.raises(BadInput, match=f'"solution" and "{field}"'):
+        parse_answer(row | {field: f"{row['solution']}0"})
     assert parse_answer(row | {field: f"```python\n{row['solution']}\n```"}).field == "solution"
+
+
+def test_the_last_message_of_an_assistant_is_a_reply_too():
+    def make_row(reply):
+        messages = [{"role": "user", "content": "Write half."}, {"role": "assistant", "content": reply}]
+        return {"prompt": "Write half.", "tests": "assert half(8) == 4", "solution": right, "messages": messages}
+
+    right = "def half(n):\n    return n // 2"
+    with pytest.raises(BadInput, match='"solution" and "messages"'):
+        parse_answer(make_row("def half(n):\n    return n - 2"))
+    assert parse_answer(make_row(right)).field == "solution"
 
 
 def test_an_expected_answer_beside_a_solution_is_no_reply():

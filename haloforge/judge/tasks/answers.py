@@ -18,6 +18,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Task
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.tasks.files import read_rows, shorten
+from haloforge.judge.tasks.messages import is_conversation, parse_turns
 from haloforge.judge.tasks.plain import make_plain_row
 from haloforge.judge.tasks.prompts import KeepUnread, fill_columns, parse_task
 from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows
@@ -228,15 +229,31 @@ def _choose_answer_field(row: dict[str, Any]) -> str:
 
 def _find_other_reply(row: dict[str, Any]) -> str:
     """Return a field with a model's reply that does not contain the row's `solution`, or "" if there is none."""
-    solution = "".join(str(row["solution"] or "").split())
+    solution = _squeeze(str(row["solution"] or ""))
+    for name, value in _list_replies(row):
+        if solution not in _squeeze(str(value)):
+            return name
+    return ""
+
+
+def _list_replies(row: dict[str, Any]) -> Iterator[tuple[str, Any]]:
+    """Yield the name and the value of each field that holds a model's reply."""
     for name, value in row.items():
         if not isinstance(value, str | list | dict | None):
             continue
         is_answer_with_code = _MAY_BE_ANSWER.fullmatch(name) and _SIGNS_OF_CODE.search(str(value))
-        is_reply = _REPLY_FIELD.fullmatch(name) or is_answer_with_code
-        if is_reply and solution not in "".join(str(value).split()):
-            return name
-    return ""
+        if _REPLY_FIELD.fullmatch(name) or is_answer_with_code:
+            yield name, value
+        elif name == "messages" and is_conversation(value):
+            last_turn = parse_turns(value, name)[-1]
+            if last_turn.role == "assistant":
+                yield name, last_turn.text
+
+
+def _squeeze(code: str) -> str:
+    """Return the code without blanks and fences. Each line keeps its end, so `n // 2` is no part of `n // 20`."""
+    lines = ("".join(line.split()).strip("`") for line in code.splitlines())
+    return "".join(f"{line}\n" for line in lines if line)
 
 
 def _is_whole_program(solution: str, task: Task) -> bool:

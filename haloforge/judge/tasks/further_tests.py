@@ -18,7 +18,8 @@ _HIDDEN_TESTS = re.compile(r"(?:hidden|private|secret|extra|additional)_?(?:unit
 _ABOUT_TESTS = re.compile(r"(?<!la)(?<!con)test|assert|check|cases", re.I)
 """Matches field names that mention tests, but not "latest" or "contest"."""
 _NOT_DECIDING = re.compile(
-    r"example|public|visible|sample|original|upstream|raw_|result|output|error|_log|feedback|prompt|fail", re.I
+    r"example|public|visible|sample|original|upstream|raw_|result|output|error|_log|feedback|prompt|fail(?!_to_pass)",
+    re.I,
 )
 """Matches names of fields that need not be run: tests shown in the prompt, older versions of tests, run reports."""
 _CHECK = re.compile(r"\bassert\w*[ (!.]|\bexpect\(")
@@ -68,7 +69,8 @@ def _holds_tests(name: str, value: Any) -> bool:
 def _looks_like_test(value: Any) -> bool:
     if isinstance(value, Mapping):
         return bool(_CASE_KEYS & value.keys())
-    return bool(_CHECK.search(str(value)))
+    is_input_and_output = isinstance(value, list) and [type(member) for member in value] == [str, str]
+    return is_input_and_output or bool(_CHECK.search(str(value)))
 
 
 def _list_new_tests(value: Any, tests: Any) -> list[Any]:

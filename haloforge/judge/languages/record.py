@@ -31,6 +31,8 @@ class Syntax:
     """Pattern of one attribute or annotation in front of a declaration."""
     function: str = ""
     """Pattern of a function's head, with its name in a group. By default the name is the word before a parenthesis."""
+    method: str = ""
+    """Pattern of a method's head, where `function` does not match those. It counts only after the start of a class."""
     defines: str = ""
     """Pattern of other ways to define the name NAME, such as those without braces."""
     header: str = ""

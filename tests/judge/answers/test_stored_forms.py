@@ -113,6 +113,31 @@ def test_a_function_gets_the_same_verdict_in_each_form(verifier, language):
             assert verdict.status == ("passed" if passes else "tests_failed"), (name, verdict.error)
 
 
+@pytest.mark.parametrize(
+    ("language", "signature", "body", "rest", "tests"),
+    [
+        pytest.param(
+            "javascript", "function area({w, h}, more = {})", "return w * h;", "", "assert(area({w: 2, h: 3}) === 6);",
+            marks=needs("javascript"),
+        ),
+        pytest.param(
+            "javascript", "class Maths {\n  static twice(n)", "return 2 * n;", "\n}", "assert(Maths.twice(2) === 4);",
+            marks=needs("javascript"),
+        ),
+        pytest.param(
+            "rust", "fn first<T>(a: T) -> T\nwhere\n    T: Copy,", "a", "", "fn main() { assert_eq!(first(1), 1); }",
+            marks=needs("rust"),
+        ),
+    ],
+    ids=["braces in parameters", "method", "where clause"],
+)  # fmt: skip
+def test_a_body_passes_behind_a_less_plain_signature(verifier, language, signature, body, rest, tests):
+    task = parse_task({"prompt": f"{signature} {{\n", "language": language, "tests": tests})
+    for name, answer in group_by_program(list_forms(task, f"    {body}", rest)).items():
+        verdict = verifier.judge(answer)
+        assert verdict.status == "passed", (name, verdict.error)
+
+
 def split_reference(row: dict) -> tuple[Task, str, str] | None:
     """Return a public row's task, the body of its right function, and what follows that."""
     signature = row["prompt"].rstrip().rpartition("\n")[2].strip()

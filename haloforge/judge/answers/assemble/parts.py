@@ -34,8 +34,11 @@ from haloforge.judge.profiles import get_profile
 _GO_EMPTY_TYPE = re.compile(r"\b(?:interface|struct)\s*\{\s*\}")
 _GO_FUNC = re.compile(r"^[ \t]*func\b", re.M)
 _FUNCTION_END = re.compile(r"\s*\}[ \t]*\n?")
-_SIGNATURE_END = re.compile(r"\)[^\n().]*(?:\.\w[^\n().]*)*\Z")
-"""Matches the end of a signature: the `)` of the parameters, and any return type on the same line."""
+_SIGNATURE_END = re.compile(r"\)[^\n().]*(?:\.\w[^\n().]*)*(?:\n\s*where\b[^{};]*)?\Z")
+"""Matches the end of a signature: the `)` of the parameters, any return type on the same line, and a `where` clause."""
+_CLASS_START = re.compile(r"\bclass\b[^\n{]{0,200}\{")
+_PARAMETERS = re.compile(r"\([^()]*\)")
+_MAX_PARAMETERS_LENGTH = 500
 _SENTENCE_START = re.compile(r"\W*[A-Z][a-z]+:? (?:[a-zA-Z+#`]+:? )+[\w`]|.*`")
 """Matches a line of prose, such as "Write a function add(a, b)", or any with a backtick; not `int add(int a)`."""
 _PLAIN_CALL = re.compile(r"(?<![.\w])([A-Za-z_]\w*)\s*\(")
@@ -164,10 +167,17 @@ class Assembly:
 
     def _find_function_of_brace(self, mask: str, brace: int) -> str | None:
         """Return the name of the function whose body this brace opens, or None if it opens something else."""
-        start = max(mask.rfind(char, 0, brace) for char in ";{}") + 1
+        start, head = _read_head(mask, brace)
         if self.language == "go":  # Go needs no semicolons, so start at the last `func`
-            start = max([start, *(match.start() for match in _GO_FUNC.finditer(mask, start, brace))])
-        return find_function_name(Declaration(start, brace, brace, mask[start:brace].strip(), True), self.language)
+            head = head[max((match.start() for match in _GO_FUNC.finditer(head)), default=0) :]
+        name = find_function_name(Declaration(start, brace, brace, head.strip(), True), self.language)
+
+        # Outside of a class, what looks like a method's head is a call.
+        method_pattern = SYNTAX[self.language].method
+        if name or not method_pattern:
+            return name
+        method = re.search(method_pattern, _PARAMETERS.sub("()", head).rstrip(), re.M)
+        return method[1] if method and _CLASS_START.search(mask, 0, brace) else None
 
     def add_prompt_declarations(self, code: str) -> str:
         """Return a complete answer, extended by those of the prompt's declarations that it or the tests need."""
@@ -331,6 +341,28 @@ def remove_function_end(task: Task, language: str) -> tuple[Task, bool]:
     if open_prompt and -count_open_braces(assembly.mask(task.tests)) < len(open_prompt.scopes):
         return task, False  # the tests close only the class
     return replace(task, tests=task.tests[end.end() :]), True
+
+
+def _read_head(mask: str, brace: int) -> tuple[int, str]:
+    """Return where the statement before this brace starts, and its text. Parameters with braces are left out."""
+
+    def find_start(end: int) -> int:
+        return max(mask.rfind(char, 0, end) for char in ";{}") + 1
+
+    start = find_start(brace)
+    head = mask[start:brace]
+    if head.count(")") <= head.count("(") or mask[start - 1 : start] != "}":
+        return start, head
+
+    # The last `}` lies within the parameters, as in `area({w, h})`, so go back to their opening parenthesis.
+    closing = mask.rindex(")", start, brace)
+    depth = 0
+    for index in range(closing, max(0, closing - _MAX_PARAMETERS_LENGTH), -1):
+        depth += (mask[index] == ")") - (mask[index] == "(")
+        if not depth:
+            start = find_start(index)
+            return start, mask[start : index + 1] + mask[closing:brace]
+    return start, head
 
 
 def list_prompt_codes(task: Task) -> list[str]:

@@ -36,6 +36,7 @@ _SYNTAX = Syntax(
         _REGULAR_EXPRESSION,
     ),
     function=rf"\bfunction\b[\s*]*([\w$]+)|\b(?:const|let|var)\s+([\w$]+)\s*(?::[^=]{{0,200}})?=\s*{_IS_A_FUNCTION}",
+    method=r"^[ \t]*(?:[a-z]+ ){0,3}(?!(?:if|for|await|while|switch|catch|with)\b)([\w$]+) ?\(\)(?::[^=\n]{0,200})?\Z",
     defines=r"\b(?:function\b[\s*]*|(?:const|let|var|class)\s+|exports(?:\.|\s*=\s*\{[^{}]{0,200}\b))NAME(?![\w$])",
     header=r"import\b(?!\s*[.(])",
     lines_end_declarations=True,

@@ -6,7 +6,7 @@ import re
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 
-from haloforge.core.records import Task
+from haloforge.core.records import Task, Turn
 from haloforge.data.likeness import join_pairs, normalise_text
 from haloforge.data.overlap import group_problems
 from haloforge.judge.tasks.prompts import add_solution
@@ -21,7 +21,7 @@ def group_tasks(tasks: Sequence[Task]) -> list[int]:
     Tasks share a group if their questions are equal or nearly equal, if they have the same reference, if they were
     mined from the same function, or if they are one problem in several languages.
     """
-    questions = [_write_question(task) for task in tasks]
+    questions = [write_question(task) for task in tasks]
     plain_questions = [normalise_text(question) for question in questions]
     functions = {index: task.family for index, task in enumerate(tasks) if task.place}
 
@@ -50,9 +50,15 @@ def group_tasks(tasks: Sequence[Task]) -> list[int]:
     return join_pairs(len(tasks), _pair_up(groups))
 
 
-def _write_question(task: Task) -> str:
-    earlier = [turn.text for turn in task.before if turn.role != "system"]
-    return "\n".join([*earlier, task.subject])
+def write_question(task: Task) -> str:
+    """Return the text by which tasks are compared. A last message such as "Fix it." does not identify a task."""
+    return join_turns(task.before, task.subject)
+
+
+def join_turns(before: Iterable[Turn], last_message: str) -> str:
+    """Return a conversation as one text, without its system prompt."""
+    earlier = [turn.text for turn in before if turn.role != "system"]
+    return "\n".join([*earlier, last_message])
 
 
 def _flatten_reference(task: Task) -> str | None:

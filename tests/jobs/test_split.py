@@ -11,11 +11,12 @@ import pytest
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Case, Place, Task, Turn
-from haloforge.jobs.preparation.leaks import drop_leaked_rows
-from haloforge.jobs.preparation.split import draw_split
+from haloforge.jobs.preparation.leaks import drop_leaked_rows, drop_leaks
+from haloforge.jobs.preparation.split import draw_split, find_unused, separate_validation
 from haloforge.jobs.preparation.tasks import choose_tasks
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.run.folders.statistics import make_split
+from haloforge.run.folders.task_excerpts import EXCERPTS_FILE, write_excerpts
 from haloforge.trainer.sft_rows import SftRow
 from tests.support.public_sets import require_data
 
@@ -152,3 +153,60 @@ def test_replayed_rows_that_answer_held_out_tasks_are_left_out(caplog):
     rows = [SftRow(text, "answer") for text in (say(0), f"Please: {say(1)}", say(7), say(8))]
     assert drop_leaked_rows(rows, held_out) == rows[2:]
     assert "2 of 4 rows of replay.file are left out" in caplog.text
+
+
+FOLLOW_UPS = ("Fix it.", "Now in Python.", "That fails the tests of the project. Look at it again, and correct it.")
+
+
+def make_conversations(count):
+    return {
+        id_: replace(task, text=FOLLOW_UPS[int(id_) % 3], before=(Turn("user", task.text), Turn("assistant", "x")))
+        for id_, task in make_tasks(count).items()
+    }
+
+
+def test_conversations_that_share_only_their_last_message_are_different_tasks(tmp_path):
+    chosen, split = choose(tmp_path, make_conversations(300))
+    assert (len(chosen.prompts), len(split["validation"]), len(split["test"])) == (270, 60, 30)
+    assert drop_leaks(chosen.prompts, chosen.held_out) == chosen.prompts
+    assert find_unused(split, chosen.prompts) == []
+
+
+def test_a_conversation_leaks_by_all_of_its_turns():
+    tasks = make_conversations(9)
+    held_out = replace(tasks["0"], id="held", text="Mend it.")
+    others = [task for id_, task in tasks.items() if id_ != "0"]
+    assert [*drop_leaks(tasks, {"test": {"held": held_out}}).values()] == others
+
+    rows = [SftRow(task.text, "answer", task.before) for task in tasks.values()]
+    assert drop_leaked_rows(rows, [held_out]) == rows[1:]
+
+
+def test_an_example_does_not_show_the_conversations_that_only_end_as_it_does(tmp_path):
+    example = (Turn("user", say(-1)), Turn("assistant", "x"), Turn("user", FOLLOW_UPS[2]), Turn("assistant", "y"))
+    tasks = {id_: replace(task, few_shot=example) for id_, task in make_conversations(100).items()}
+    _, split = choose(tmp_path, tasks)
+    assert {tasks[id_].text for id_ in split["validation"]} == set(FOLLOW_UPS)
+
+
+@pytest.mark.parametrize(("begun", "resumed"), [("1245", "1245"), ("12345", "12345"), ("124", "12345")])
+def test_a_run_that_left_out_conversations_for_their_last_message_resumes_without_them(tmp_path, begun, resumed):
+    """In the last case the file has a new task, which must stay so that the run notices the change."""
+    tasks = make_conversations(6)
+    write_prompts(tmp_path / "test.jsonl", [tasks["0"]])
+    write_prompts(tmp_path / "tasks.jsonl", tasks.values())
+    (tmp_path / EXCERPTS_FILE).write_text("".join(json.dumps({"id": id_, "held_out": None}) + "\n" for id_ in begun))
+
+    files = {"prompts": f"{tmp_path}/tasks.jsonl", "evaluation.prompts": f"{tmp_path}/test.jsonl"}
+    config = RaftConfig().with_values({**files, "output_dir": str(tmp_path)})
+    chosen, _ = choose_tasks(config, {"prompts_digest": "stored"}, split=make_split())
+    assert "".join(chosen.prompts) == resumed
+
+
+def test_a_resumed_run_keeps_the_conversations_that_it_validates_with(tmp_path):
+    first, split = choose(tmp_path, make_conversations(100), output_dir=str(tmp_path))
+    training, validation = separate_validation(split, first.prompts, first.held_out)
+    write_excerpts(tmp_path, training, {"validation": validation, **first.held_out})
+
+    config = RaftConfig().with_values({"prompts": f"{tmp_path}/tasks.jsonl", "output_dir": str(tmp_path)})
+    assert choose_tasks(config, {"prompts_digest": "stored"}, split=split)[0] == first

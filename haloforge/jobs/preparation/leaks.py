@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
+from haloforge.data.grouping import join_turns, write_question
 from haloforge.data.likeness import normalise_text
 from haloforge.data.overlap import find_leaks
 from haloforge.data.splitting import ShownCode
@@ -43,9 +44,9 @@ def drop_leaks(
 
     Raises BadInput if none are left.
     """
-    held_out_texts = [(id_, prompt.subject) for group in held_out.values() for id_, prompt in group.items()]
+    held_out_texts = [(id_, write_question(prompt)) for group in held_out.values() for id_, prompt in group.items()]
     ids = list(prompts)
-    texts = [prompts[id_].subject for id_ in ids]
+    texts = [write_question(prompts[id_]) for id_ in ids]
 
     leaks = find_leaks(texts, held_out_texts, one_author=True, skips_boilerplate=skips_boilerplate)
     if leaks:
@@ -78,7 +79,10 @@ def find_shown_tasks(prompts: Iterable[Task], candidates: Iterable[Task]) -> lis
         normalised = normalise_text(text)
         return len(normalised) >= MIN_LEAK_CHARACTERS and context_index.has(normalised)
 
-    return [task for task in candidates if is_shown(task.text) or is_shown(task.reference or "")]
+    def is_asked(task: Task) -> bool:
+        return is_shown(task.text) and is_shown(join_turns(task.before, task.text))
+
+    return [task for task in candidates if is_asked(task) or is_shown(task.reference or "")]
 
 
 def refuse_leaked_answers(prompts: Iterable[Task], held_out: Iterable[Task]) -> None:
@@ -92,8 +96,11 @@ def refuse_leaked_answers(prompts: Iterable[Task], held_out: Iterable[Task]) -> 
 def drop_leaked_rows(rows: Sequence[SftRow], held_out: Sequence[Task]) -> list[SftRow]:
     """Drop the replay rows that answer a held-out task or a near-duplicate of one."""
     # A row may have the prompt as it was asked, with an instruction or a schema around the question.
-    held_out_texts = [(task.id, text) for task in held_out for text in {task.text, task.subject}]
-    leaks = find_leaks([row.prompt or row.completion for row in rows], held_out_texts, one_author=True)
+    held_out_texts = [
+        (task.id, text) for task in held_out for text in {join_turns(task.before, task.text), write_question(task)}
+    ]
+    questions = [join_turns(row.before, row.prompt or row.completion) for row in rows]
+    leaks = find_leaks(questions, held_out_texts, one_author=True)
     if leaks:
         log.warning(
             "%d of %d rows of replay.file are left out, because they answer held-out tasks such as %r",

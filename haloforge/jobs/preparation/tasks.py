@@ -11,9 +11,12 @@ from typing import Any, NamedTuple
 from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.files import RowFile
 from haloforge.core.launch import suggest_upload
 from haloforge.core.records import Task, Turn
 from haloforge.core.texts import read_text
+from haloforge.data.grouping import write_question
+from haloforge.data.overlap import find_leaks
 from haloforge.demo.builtin import find_builtin_demo, find_builtin_file
 from haloforge.demo.folder import DemoFolder
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
@@ -23,6 +26,7 @@ from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, read_promp
 from haloforge.judge.verifiers.registry import choose_unread
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Split
+from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.sft_rows import read_sft_rows
 
@@ -141,6 +145,8 @@ def choose_tasks(
         split["validation_set"] = VALIDATION_SET  # an earlier release stored the validation set under another name
 
     trained = _without(prompts, held_out)
+    if stored_identity and not split["validation"]:  # earlier releases drew no validation tasks
+        trained = _keep_initial_conversations(trained, held_out, paths.resolve_output(config.output_dir))
     if len(trained) < len(prompts):
         log.info("%d of %d prompts are held out and not trained on", len(prompts) - len(trained), len(prompts))
     prompts = trained
@@ -155,8 +161,29 @@ def choose_tasks(
 
 
 def _without(prompts: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task]]) -> dict[str, Task]:
-    held_out_keys = {(task.text, task.subject) for members in held_out.values() for task in members.values()}
-    return {id_: task for id_, task in prompts.items() if (task.text, task.subject) not in held_out_keys}
+    held_out_keys = {(task.text, write_question(task)) for members in held_out.values() for task in members.values()}
+    return {id_: task for id_, task in prompts.items() if (task.text, write_question(task)) not in held_out_keys}
+
+
+def _keep_initial_conversations(
+    prompts: dict[str, Task], held_out: Mapping[str, Mapping[str, Task]], run: Path
+) -> dict[str, Task]:
+    """Return the prompts that a run began with, if an earlier release left out the others for their last message.
+
+    Any other difference is kept, so that the run still notices a changed file.
+    """
+    held_out_tasks = [task for members in held_out.values() for task in members.values()]
+    if all(write_question(task) == task.subject for task in (*prompts.values(), *held_out_tasks)):
+        return prompts
+
+    initial_ids = {row["id"] for row in RowFile(run / EXCERPTS_FILE).read() if not row["held_out"]}
+    ids = list(prompts)
+    last_messages = [task.subject for task in prompts.values()]
+    leaks = find_leaks(last_messages, [(task.id, task.subject) for task in held_out_tasks], one_author=True)
+    leaked_ids = {ids[leak.text_index] for leak in leaks}
+    if initial_ids and prompts.keys() - initial_ids <= leaked_ids:
+        return {id_: task for id_, task in prompts.items() if id_ in initial_ids}
+    return prompts
 
 
 def read_few_shot(path: Path) -> tuple[Turn, ...]:

@@ -210,3 +210,28 @@ def test_a_resumed_run_keeps_the_conversations_that_it_validates_with(tmp_path):
 
     config = RaftConfig().with_values({"prompts": f"{tmp_path}/tasks.jsonl", "output_dir": str(tmp_path)})
     assert choose_tasks(config, {"prompts_digest": "stored"}, split=split)[0] == first
+
+
+REWORDINGS = {
+    "another first word": lambda n: "other " + say(n).partition(" ")[2],
+    "another word in the middle": lambda n: " ".join([*say(n).split()[:15], "other", *say(n).split()[16:]]),
+    "after a schema": lambda n: f"{say(-1, 80)}\n\nother {say(n).partition(' ')[2]}",
+    "its first half": lambda n: say(n, 15),
+}
+
+
+@pytest.mark.parametrize("name", ["examples.jsonl", "examples.txt"])
+@pytest.mark.parametrize("kind", REWORDINGS)
+def test_near_duplicates_of_few_shot_examples_are_not_drawn_and_are_accepted_in_a_named_set(tmp_path, kind, name):
+    tasks = make_tasks(100)
+    questions = [REWORDINGS[kind](n) for n in range(30)]
+    rows = [json.dumps({"prompt": question, "completion": "x"}) for question in questions]
+    (tmp_path / name).write_text("\n".join(rows) if name.endswith("jsonl") else "\n\n".join(questions))
+    settings = {"generation.few_shot": str(tmp_path / name)}
+    _, split = choose(tmp_path, tasks, **settings)
+    assert len(split["validation"]) == 20
+    assert min(map(int, split["validation"] + split["test"])) >= 30
+
+    write_prompts(tmp_path / "dev.jsonl", [tasks["7"]])
+    chosen, _ = choose(tmp_path, tasks, **settings, **{"evaluation.prompts": str(tmp_path / "dev.jsonl")})
+    assert [*chosen.held_out["heldout"]] == ["7"]

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
-from haloforge.data.grouping import join_turns, write_question
+from haloforge.data.grouping import group_tasks, join_turns, write_question
 from haloforge.data.likeness import normalise_text
 from haloforge.data.overlap import find_leaks
 from haloforge.data.splitting import ShownCode
@@ -83,6 +83,28 @@ def find_shown_tasks(prompts: Iterable[Task], candidates: Iterable[Task]) -> lis
         return is_shown(task.text) and is_shown(join_turns(task.before, task.text))
 
     return [task for task in candidates if is_asked(task) or is_shown(task.reference or "")]
+
+
+def find_tasks_like_examples(tasks: Sequence[Task]) -> list[Task]:
+    """Return the tasks that are near-duplicates of a question in the few-shot context of any of them."""
+    contexts = {task.few_shot for task in tasks}
+    examples = {turn.text for turns in contexts for turn in turns if turn.role == "user"}
+    if not examples:
+        return []
+
+    # One text may hold a schema, or many examples.
+    paragraphs = {paragraph for example in examples for paragraph in example.split("\n\n")}
+
+    # One other word breaks most long n-grams of a short question, which grouping still recognises.
+    example_tasks = [Task("", text) for text in sorted(examples | paragraphs)]
+    groups = group_tasks([*tasks, *example_tasks])
+    example_groups = set(groups[len(tasks) :])
+
+    # Grouping misses an example that is only a part of a task.
+    questions = [write_question(task) for task in tasks]
+    leaks = find_leaks(questions, [(text, text) for text in sorted(paragraphs)], one_author=True)
+    leaked_indices = {leak.text_index for leak in leaks}
+    return [task for index, task in enumerate(tasks) if groups[index] in example_groups or index in leaked_indices]
 
 
 def refuse_leaked_answers(prompts: Iterable[Task], held_out: Iterable[Task]) -> None:

@@ -12,7 +12,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import Task
 from haloforge.data.grouping import group_tasks
 from haloforge.data.overlap import assign_groups
-from haloforge.jobs.preparation.leaks import drop_leaks, find_shown_tasks
+from haloforge.jobs.preparation.leaks import drop_leaks, find_shown_tasks, find_tasks_like_examples
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Split, make_split
 
@@ -45,7 +45,9 @@ def draw_split(config: RaftConfig, tasks: Mapping[str, Task], named_sets: TaskSe
     test_size = 0 if has_test_set else _choose_size(config.evaluation.holdout, TEST_SHARE, len(tasks))
 
     # A task that the few-shot context shows would be an unfair test, so its group stays in training.
-    few_shot_groups = {group_of[task.id] for task in find_shown_tasks(tasks.values(), tasks.values())}
+    all_tasks = list(tasks.values())
+    shown_tasks = [*find_shown_tasks(all_tasks, all_tasks), *find_tasks_like_examples(all_tasks)]
+    few_shot_groups = {group_of[task.id] for task in shown_tasks}
     ids = [id_ for id_ in sorted(tasks) if group_of[id_] not in few_shot_groups]
     if not ids:
         return split

@@ -42,7 +42,7 @@ class RollbackGuard:
 
         may_roll_back = cycle.policy.count_rollbacks() < self.config.raft.max_undos
         samples = count_samples(self.folder.statistics, cycle.number, cycle.done)
-        updates = [*self._list_comparable_updates(cycle), entry]
+        updates = [*self._list_comparable_updates(cycle, entry), entry]
         collapse = find_collapse([update["rewards"] for update in updates]) if entry["rewards"] else None
         if collapse is None:
             reason = self.checkpoints.find_regression(samples)
@@ -74,15 +74,23 @@ class RollbackGuard:
         self.checkpoints.store()
         return rollback
 
-    def _list_comparable_updates(self, cycle: Cycle) -> list[UpdateEntry]:
+    def _list_comparable_updates(self, cycle: Cycle, newest: UpdateEntry) -> list[UpdateEntry]:
         """List the updates since the last rollback that used the same sampling settings as the newest."""
         earlier = cycle.policy.history if self.config.cycles_sample_alike else cycle.done
         updates = list(takewhile(lambda update: "undone" not in update, reversed(earlier)))[::-1]
         if len(updates) < len(earlier):
             del updates[: cycle.staleness]  # these were sampled ahead, from the abandoned weights
+
+        # The run raises the temperature by itself, which lowers the rewards of an unchanged model.
+        updates = [update for update in updates if _get_temperature(update) == _get_temperature(newest)]
         return [update for update in updates if update.get("rewards")]  # earlier releases stored none
 
     def _describe(self, collapse: Collapse) -> str:
         if has_reward_function(self.folder.statistics):
             return f"the mean reward has fallen from {collapse.before:.3g} to {collapse.after:.3g}"
         return f"the pass rate has fallen from {collapse.before:.0%} to {collapse.after:.0%}"
+
+
+def _get_temperature(update: UpdateEntry) -> float | None:
+    """Return the temperature that the run chose for an update. None: the config's."""
+    return update.get("decided", {}).get("temperature")

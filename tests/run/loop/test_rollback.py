@@ -174,3 +174,20 @@ def test_the_end_of_the_few_shot_context_is_no_collapse(tmp_path):
     run.generator.answer = lambda request, _: "good" if request.cycle < 2 or request.seed % 8 == 0 else "bad"
     run.validation = {}
     assert play(run)["rollbacks"] == []
+
+
+@pytest.mark.parametrize("overlaps", [False, True])
+@pytest.mark.parametrize(("breaking", "rollbacks"), [((), 0), ((9,), 1)])
+def test_the_rise_of_the_temperature_is_no_collapse_and_hides_no_later_one(tmp_path, overlaps, breaking, rollbacks):
+    def answer(request, _):
+        is_unlucky = request.temperature == 1 and int(request.prompt.id) % 3
+        return "bad" if is_unlucky or run.generator.adapter in run.trainer.broken else "good"
+
+    run = make(tmp_path, "wrong", overlaps, breaking=breaking, validation=(), prompts_per_update=128)
+    run.prompts = {str(number): prompt(str(number)) for number in range(128 * 12)}
+    run.held_out = {}
+    run.generator.answer = answer
+    statistics = play(run)
+
+    assert {row["decided"]["temperature"] for row in read_updates(tmp_path, 1)} == {None, 1.0}
+    assert [rollback["update"] > 9 for rollback in statistics["rollbacks"]] == [True] * rollbacks

@@ -119,9 +119,8 @@ def split(
     debug: Debug = False,
 ) -> None:
     """Split a file into training and held-out rows. Rows on one problem or function stay together."""
-    from haloforge.data.files import SPLIT_COMMAND, extract_question, read_all_rows, write_selections
-    from haloforge.data.overlap import assign_parts
-    from haloforge.data.splitting import LEFT_OUT, SURPLUS, is_mined, split_mined_rows
+    from haloforge.data.files import SPLIT_COMMAND, read_all_rows, write_selections
+    from haloforge.data.splitting import LEFT_OUT, SURPLUS, is_mined, split_mined_rows, split_rows
 
     with exit_on_error(debug):
         if held_out + validation > 1:
@@ -135,8 +134,7 @@ def split(
         if all(map(is_mined, rows)):
             parts = split_mined_rows(rows, path.parent, [*shares.values()], seed, functions)
         else:
-            questions = [extract_question(row, path.parent) for row in rows]
-            parts = assign_parts(questions, [*shares.values()], seed)
+            parts = split_rows(rows, path.parent, [*shares.values()], seed)
 
         folder = paths.resolve_output(output) if output else path.parent
         selections = {

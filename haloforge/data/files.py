@@ -17,7 +17,7 @@ from haloforge.judge.languages.sql.rows import is_sql_row, rebase_database
 from haloforge.judge.tasks.files import Row, read_rows
 from haloforge.judge.tasks.image_files import parse_images, rebase_paths
 from haloforge.judge.tasks.places import rebase_project
-from haloforge.judge.tasks.prompts import parse_task
+from haloforge.judge.tasks.prompts import add_solution, parse_prompt, parse_task
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
 from haloforge.judge.tasks.shapes.image_questions import gather_images
 from haloforge.trainer.sft_rows import parse_sft_row
@@ -101,6 +101,18 @@ def _list_questions(row: Row, folder: Path) -> list[str]:
             earlier_questions = [turn.text for turn in last.before if turn.role == "user"]
             return [*earlier_questions, last.prompt or last.family]
     return [parse_task(row, folder, keep_unread=True).subject]
+
+
+def parse_for_grouping(row: Row, folder: Path) -> Task:
+    """Return a task as a run reads it. An SFT row becomes its first question, with its answer as the reference."""
+    answers = []
+    with contextlib.suppress(BadInput):
+        answers = list(parse_sft_row(row))
+    with contextlib.suppress(BadInput):
+        task = parse_prompt(row, folder, keep_unread=True)
+        if task.has_checks or add_solution(task).reference or not answers:
+            return task
+    return Task("", extract_question(row, folder), reference=answers[0].completion if answers else None)
 
 
 def find_leaking_rows(rows: Sequence[Row], folder: Path, against: Iterable[str], words: int) -> dict[int, Leak]:

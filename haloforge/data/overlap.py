@@ -32,24 +32,6 @@ class Leak:
     """The name of the evaluation text."""
 
 
-def assign_parts(texts: Sequence[str], shares: Sequence[float], seed: int = 0) -> list[int]:
-    """Return the part number of each text. Near-duplicates go into the same part.
-
-    Args:
-        shares: the share of each part, together at most 1; what is left belongs to part 0.
-    """
-    groups = group_near_duplicates(texts)
-    largest = max(Counter(groups).values(), default=0)
-    if 2 * largest > len(texts):  # they may be alike only in their boilerplate
-        groups = group_problems(texts)
-
-    # A family is named by its first text.
-    first_text: dict[int, str] = {}
-    for group, text in zip(groups, texts, strict=True):
-        first_text.setdefault(group, text)
-    return assign_groups([first_text[group] for group in groups], shares, seed)
-
-
 def group_problems(texts: Sequence[str]) -> list[int]:
     """Return a group number for each text. Texts that are alike apart from their boilerplate share one."""
     boilerplate = _find_boilerplate(texts)
@@ -74,7 +56,11 @@ def _remove_sentences(text: str, sentences: Set[str]) -> str:
 
 
 def assign_groups(families: Sequence[str], shares: Sequence[float], seed: int = 0) -> list[int]:
-    """Return the part number of each item, given its family. A family stays in one part."""
+    """Return the part number of each item, given its family. A family stays in one part.
+
+    Args:
+        shares: the share of each part; what is left belongs to part 0.
+    """
     members: dict[str, list[int]] = defaultdict(list)
     for index, family in enumerate(families):
         members[family].append(index)

@@ -1,4 +1,7 @@
-"""Splits tasks that were mined from a project: by function, and with no held-out answer in a training prompt."""
+"""Splits the rows of a file by the groups that a run uses.
+
+Tasks that were mined from a project also have no held-out answer in a training prompt.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +13,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from haloforge.core.records import Task
+from haloforge.data.files import parse_for_grouping
+from haloforge.data.grouping import group_tasks, write_question
 from haloforge.data.overlap import assign_groups
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.prompts import parse_task
@@ -28,6 +33,17 @@ def is_mined(row: Row) -> bool:
     """Whether the row is a mined task, including those of earlier releases, whose rows carry their project."""
     has_function = all(row.get(name) for name in ("files", "entry_point", "reference", "source"))
     return row.get("tests_kind") == "project" or (row.get("tests_kind") == "files" and has_function)
+
+
+def split_rows(rows: Sequence[Row], folder: Path, shares: Sequence[float], seed: int) -> list[int]:
+    """Return the part of each row, for tasks and SFT rows. `shares` begins with that of the training part."""
+    tasks = [parse_for_grouping(row, folder) for row in rows]
+
+    # A group is named after its first question, so that rows of other groups do not change its place in the draw.
+    names: dict[int, str] = {}
+    groups = group_tasks(tasks)
+    families = [names.setdefault(group, write_question(task)) for group, task in zip(groups, tasks, strict=True)]
+    return assign_groups(families, shares, seed)
 
 
 def split_mined_rows(

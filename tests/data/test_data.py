@@ -22,9 +22,10 @@ from haloforge.data.audit import audit
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.data.loaders import HumanEvalPlusLoader
 from haloforge.data.mutants import list_mutants
-from haloforge.data.overlap import assign_parts, find_leaks
+from haloforge.data.overlap import find_leaks
 from haloforge.data.prepare import prepare_data, tasks
 from haloforge.data.sets import SETS
+from haloforge.data.splitting import split_rows
 from haloforge.data.stats import describe_file
 from haloforge.jobs.preparation.leaks import drop_leaks
 from haloforge.judge.judge import Judge
@@ -244,15 +245,16 @@ def test_texts_that_are_alike_are_on_one_side(data, tmp_path):
         "in",
         "it",
     ]
-    texts = [" ".join([*words[n % 7 :], f"then add {n // 7}"]) for n in range(70)] + [
-        f"print {n} squares" for n in range(70)
+    texts = [" ".join([*words[n % 7 :], f"then add {n // 7}"]) for n in range(14)] + [
+        f"print {n} squares" for n in range(126)
     ]
     groups = group_near_duplicates(texts)
     assert groups[0] == groups[7] != groups[70]
-    parts = assign_parts(texts, [0.7, 0.3], seed=1)
+    rows = [{"prompt": text} for text in texts]
+    parts = split_rows(rows, tmp_path, [0.7, 0.3], seed=1)
     assert len({(group, part) for group, part in zip(groups, parts, strict=True)}) == len({*groups})
     assert 20 < sum(parts) <= 42
-    assert assign_parts(texts, [0.7, 0.3], seed=1) == parts
+    assert split_rows(rows, tmp_path, [0.7, 0.3], seed=1) == parts
 
 
 def test_a_run_leaves_out_what_is_like_a_held_out_task(caplog):

@@ -13,8 +13,9 @@ from hypothesis import strategies as st
 from haloforge.config import RaftConfig
 from haloforge.data.files import find_leaking_rows
 from haloforge.data.likeness import group_near_duplicates
-from haloforge.data.overlap import assign_parts, find_leaks
+from haloforge.data.overlap import find_leaks
 from haloforge.data.prepare import tasks
+from haloforge.data.splitting import split_rows
 from haloforge.jobs.preparation.leaks import drop_leaks
 from haloforge.jobs.preparation.raft import prepare_run
 from haloforge.jobs.preparation.tasks import read_tasks
@@ -112,9 +113,10 @@ def test_words_that_run_from_a_shared_schema_into_the_question_are_no_leak(gap):
     assert [leak.measured_name for leak in found] == ["name a lake", long]
 
 
-def test_questions_under_one_schema_can_be_split():
+def test_questions_under_one_schema_can_be_split(tmp_path):
     schema = "\n".join(f"table{number}(id, name{number}, size{number}, year{number})" for number in range(20))
-    assert sum(assign_parts([f"{schema}\n\n{question}" for question in QUESTIONS], [0.5, 0.5])) >= 6
+    rows = [{"prompt": f"{schema}\n\n{question}"} for question in QUESTIONS]
+    assert sum(split_rows(rows, tmp_path, [0.5, 0.5], seed=0)) >= 6
 
 
 def test_a_run_that_began_when_a_schema_counted_as_a_leak_keeps_its_prompts(tmp_path):

@@ -1,4 +1,4 @@
-"""Splits of mined tasks."""
+"""`data split`: of mined tasks, and of other tasks and SFT rows."""
 
 from __future__ import annotations
 
@@ -82,3 +82,31 @@ def test_validation_tasks_are_a_third_part_whose_answers_are_not_shown_either(tm
     assert (len(parts[0]), len(set(ids)), 0 < len(parts[2]) < 20) == (55, len(ids), True)
     assert not any(task.reference.strip() in shown.text for task in parts[2] for shown in parts[0])
     assert CliRunner().invoke(app, [*words, "--validation=0.8"]).exit_code == 2
+
+
+def say(seed):
+    return " ".join(f"w{number}" for number in random.Random(seed).sample(range(5000), 20))
+
+
+def converse(*texts):
+    return [{"role": ("user", "assistant")[n % 2], "content": text} for n, text in enumerate(texts)]
+
+
+TESTS = {"tests": [{"input": "1", "output": "1"}]}
+RELATED_ROWS = {
+    "one reference": lambda n: {"prompt": say(n), "reference": f"print({n // 3})", **TESTS},
+    "one reference, for a verifier of your own": lambda n: {"prompt": say(n), "reference": f"print({n // 3})"},
+    "translations": lambda n: {"id": f"{'abc'[n % 3]}/{n // 3}", "prompt": say(n), "language": "abc"[n % 3], **TESTS},
+    "tasks of one conversation": lambda n: {"prompt": converse(say(n // 3), f"{n}", "Fix it."), **TESTS},
+    "SFT rows with one answer": lambda n: {"prompt": say(n), "completion": f"print({n // 3})"},
+    "SFT rows with one question": lambda n: {"messages": converse(say(n // 3), say(n + 100), "Go on.", f"{n}")},
+}
+
+
+@pytest.mark.parametrize("kind", RELATED_ROWS)
+def test_rows_that_a_run_would_group_stay_in_one_file(kind, tmp_path):
+    rows = [RELATED_ROWS[kind](n) | {"problem_number": n // 3} for n in range(60)]
+    (tmp_path / "rows.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    CliRunner().invoke(app, ["data", "split", str(tmp_path / "rows.jsonl"), "--held-out=0.25"])
+    held_out = [json.loads(line) for line in (tmp_path / "heldout.jsonl").read_text().splitlines()]
+    assert (len(held_out), len({row["problem_number"] for row in held_out})) == (15, 5)

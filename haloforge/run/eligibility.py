@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from haloforge.config import RaftBlock
@@ -56,6 +57,13 @@ def _find_skip_reason(judged: VerifiedSample, is_good: bool, raft: RaftBlock) ->
         threshold = DEFAULT_THRESHOLD if raft.reward_threshold is None else raft.reward_threshold
         is_enough = score > 0 and score >= threshold
     return None if is_enough else skip_reasons.LOW_REWARD
+
+
+def count_unfinished(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> Counter[str]:
+    """Count the answers that the engine ended, by the reason. Some objectives train on them all the same."""
+    good_ids = find_good(verified, prompts)
+    samples = [judged.sample for judged in verified if judged.sample.is_cut_off]
+    return Counter(_explain_missing_end(sample, sample.id in good_ids) for sample in samples)
 
 
 def _explain_missing_end(sample: Sample, is_right: bool) -> str:

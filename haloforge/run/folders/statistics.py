@@ -240,6 +240,8 @@ class UpdateEntry(TypedDict):
     """The trainer's report, with its log rows; empty where the model stayed as it was."""
     rewards: NotRequired[list[float]]
     """For each of `prompts`, the share of its samples that solved it and ended in this update, or their mean reward."""
+    unfinished: NotRequired[dict[str, int]]
+    """The answers that the engine ended, kept or not, by the reasons that `left_out` has for them."""
     reward_figures: NotRequired[dict[str, float]]
     """`reward`, the mean over the samples, and `equal_reward_share`, of the prompts whose rewards are all equal."""
     undone: NotRequired[str]

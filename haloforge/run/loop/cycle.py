@@ -24,7 +24,7 @@ from haloforge.core.files import make_folder, sync_paths
 from haloforge.core.records import Sample, TrainingExample
 from haloforge.model.prompt_format import record_prompt_format
 from haloforge.progress.stages import Stage
-from haloforge.run.eligibility import list_rewards
+from haloforge.run.eligibility import count_unfinished, list_rewards
 from haloforge.run.folders.run import (
     FORECAST_FILES,
     TRAINING_FILES,
@@ -40,6 +40,7 @@ from haloforge.run.loop.partial_rollouts import PartialRollouts
 from haloforge.run.loop.policy import DECIDED, SamplingPolicy, observe_answers
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.resuming import is_adapter_whole
+from haloforge.run.loop.selection import mark_overlong
 from haloforge.run.loop.training_prompts import TrainingPrompts, format_sample_id, make_training_example
 from haloforge.run.loop.update_planning import Update
 from haloforge.run.objectives import Selection
@@ -221,6 +222,9 @@ class Cycle:
         new_samples = [sample for sample in answers if sample.prompt_id in update.counts]
         should_observe = self._config.raft.adaptive and not self.is_sft
 
+        unfinished = count_unfinished(rollout.verified, self._prompts)
+        mark_overlong(unfinished, update)
+
         return {
             "update": update.number,
             "prompts": update.counts,
@@ -231,6 +235,7 @@ class Cycle:
             "kept": len(selection.kept),
             "kept_distinct": len({(judged.sample.prompt_id, judged.result.code) for judged in selection.kept}),
             "left_out": dict(selection.left_out.most_common()),
+            "unfinished": dict(sorted(unfinished.items())),
             "tokens": rollout.tokens,
             "seconds": {**rollout.seconds, "train": 0.0},
             "report": {},

@@ -63,16 +63,15 @@ def warn_of_empty_updates(cycle: int, config: RaftConfig, done: Sequence[UpdateE
 
 def warn_of_unfinished_answers(cycle: int, config: RaftConfig, done: Sequence[UpdateEntry]) -> None:
     """Warn once if most answers are truncated or repetitive, and name the setting that is responsible."""
-    reasons = (*skip_reasons.AT_TOKEN_LIMIT, skip_reasons.REPETITIVE)
     unfinished = Counter[str]()
     answers = 0
     for update in done:
-        unfinished.update({reason: count for reason, count in update["left_out"].items() if reason in reasons})
+        unfinished.update(skip_reasons.read_unfinished(update))
         answers += update["kept"] + sum(update["left_out"].values())
         if answers >= MIN_ANSWERS and 2 * unfinished.total() > answers:
             if update is done[-1]:
                 advice = skip_reasons.join_skip_reasons({"left_out": dict(unfinished)}, config.model_dump())
-                log.warning("Cycle %d: most of the first %d answers cannot be trained on: %s", cycle, answers, advice)
+                log.warning("Cycle %d: most of the first %d answers are unfinished: %s", cycle, answers, advice)
             return
 
 

@@ -36,11 +36,17 @@ def select_samples(
         count = len(selection.kept) if update.control_count is None else update.control_count
         return select_uniform(verified, count, seed)
 
-    if update.max_tokens:  # the update's own limit truncated these answers, not generation.max_new_tokens
-        for reason in (skip_reasons.CUT_OFF, skip_reasons.RIGHT_BUT_CUT_OFF):
-            if reason in selection.left_out:
-                selection.left_out[skip_reasons.OVERLONG] += selection.left_out.pop(reason)
+    mark_overlong(selection.left_out, update)
     return selection
+
+
+def mark_overlong(reasons: Counter[str], update: Update) -> None:
+    """Recount the answers that the update's own limit truncated, and not `generation.max_new_tokens`."""
+    if not update.max_tokens:
+        return
+    for reason in (skip_reasons.CUT_OFF, skip_reasons.RIGHT_BUT_CUT_OFF):
+        if reason in reasons:
+            reasons[skip_reasons.OVERLONG] += reasons.pop(reason)
 
 
 def find_always_solved(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], update: Update) -> set[str]:

@@ -51,16 +51,24 @@ def explain_few_held_out(held_out: int, tasks: int, has_file: bool = False) -> s
     return f"{held_out} held-out {noun} can detect {gain}; a gain of 10 points needs about {ENOUGH_HELD_OUT}: {remedy}"
 
 
-def list_obstacles(outcomes: Mapping[str, int], prompts: int, cut_off: float, no_code: float) -> Iterator[str]:
+def list_obstacles(
+    outcomes: Mapping[str, int], prompts: int, cut_off: float, no_code: float, repetitive: float = 0.0
+) -> Iterator[str]:
     """Yield the reasons why a cycle's samples teach little, each with its remedy.
 
     Args:
         outcomes: how many of the `prompts` are solved `always`, and how many `never`.
         cut_off: the share of samples that were truncated at the token limit.
         no_code: the share of samples without a program.
+        repetitive: the share of samples that were ended for repeating themselves.
     """
     if cut_off > 0.1:
         yield f"{cut_off:.0%} of the answers are cut off: raise --max-new-tokens (generation.max_new_tokens)"
+    if repetitive > 0.1:
+        yield (
+            f"{repetitive:.0%} of the answers are ended for repeating themselves: if correct answers do that, turn off "
+            "generation.stop_repetition"
+        )
     if no_code > 0.1:
         yield f"{no_code:.0%} of the answers have no program: say in the prompts that you want one"
     if outcomes["always"] > 0.7 * prompts:
@@ -110,10 +118,12 @@ def _find_obstacle(updates: Sequence[UpdateEntry]) -> str | None:
     requested = Counter[str]()
     solved = Counter[str]()
     skip_counts = Counter[str]()
+    unfinished = Counter[str]()
     for update in updates:
         requested.update(update["prompts"])
         solved.update(update["solved"])
         skip_counts.update(update["left_out"])
+        unfinished.update(skip_reasons.read_unfinished(update))
     samples = requested.total()
     if not samples:
         return None
@@ -122,8 +132,10 @@ def _find_obstacle(updates: Sequence[UpdateEntry]) -> str | None:
         "always": sum(solved[id_] >= requested[id_] for id_ in requested),
         "never": len(requested.keys() - solved.keys()),
     }
-    cut_off = sum(skip_counts[reason] for reason in skip_reasons.AT_TOKEN_LIMIT)
-    return next(list_obstacles(outcomes, len(requested), cut_off / samples, skip_counts[NO_CODE] / samples), None)
+    cut_off = sum(unfinished[reason] for reason in skip_reasons.AT_TOKEN_LIMIT) / samples
+    no_code = skip_counts[NO_CODE] / samples
+    repetitive = unfinished[skip_reasons.REPETITIVE] / samples
+    return next(list_obstacles(outcomes, len(requested), cut_off, no_code, repetitive), None)
 
 
 def explain_no_training(statistics: Statistics) -> str:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from haloforge.core import records as r
-from haloforge.run.folders.statistics import CycleEntry
+from haloforge.run.folders.statistics import CycleEntry, UpdateEntry
 
 CUT_OFF = "cut_off"
 CUT_OFF_IN_THOUGHT = "cut_off_in_thought"
@@ -76,6 +76,12 @@ SKIP_REASONS = {
     ALWAYS_SOLVED: SkipReason("of prompts that all samples solve", key="raft.exploration_scale"),
     ALL_ALIKE: SkipReason("of prompts whose samples all have the same reward"),
 }
+
+
+def read_unfinished(update: UpdateEntry) -> Counter[str]:
+    """Return the numbers of an update's answers that the token limit or the check for repetition ended."""
+    counts = update.get("unfinished", update["left_out"])  # earlier releases counted only those that were left out
+    return Counter({reason: count for reason, count in counts.items() if reason in (*AT_TOKEN_LIMIT, REPETITIVE)})
 
 
 def suggest_changes(final_model: Path | None) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import json
+import re
 from collections import Counter
 
 import pytest
@@ -19,7 +20,7 @@ from haloforge.progress.terminal import render
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import CycleEntry, Evaluation, StageSeconds, SyncRecord
 from haloforge.run.loop.stopping import is_finished
-from haloforge.run.reports import report
+from haloforge.run.reports import advice, report
 from tests.support.fake_runs import TRAINED, make_run, play, read_ending, results
 from tests.support.fakes import RANDOM, CutOff, FakeGenerator, FakeTrainer, FakeVerifier, prompt
 
@@ -334,10 +335,13 @@ def test_a_decay_that_is_asked_for_lowers_the_rate_in_each_cycle(tmp_path):
     assert [rate for _, _, rate in run.trainer.updates] == [0.001, 0.0005, 0.00025]
 
 
+@pytest.mark.parametrize("objective", ["raft", "grpo", "rloo"])
 @pytest.mark.parametrize(
     ("ending", "key"), [("length", "generation.max_new_tokens"), ("repetition", "generation.stop_repetition")]
 )
-def test_the_setting_that_ends_most_answers_is_named_once_after_the_first_update(tmp_path, caplog, ending, key):
+def test_the_setting_that_ends_most_answers_is_named_once_after_the_first_update(
+    tmp_path, caplog, ending, key, objective
+):
     class Unfinished(FakeGenerator):
         async def sample(self, request):
             named_before.append(key in caplog.text)
@@ -346,10 +350,13 @@ def test_the_setting_that_ends_most_answers_is_named_once_after_the_first_update
 
     named_before = []
     generator = Unfinished(lambda *_: "good")
-    run = make_run(tmp_path, generator, held_out={}, num_cycles=2, prompts_per_update=5)
+    run = make_run(tmp_path, generator, held_out={}, num_cycles=2, prompts_per_update=5, objective=objective)
     play(run)
-    assert caplog.text.count("most of the first 20 answers cannot be trained on: 15 ") == 1
+    assert len(re.findall(f"most of the first 20 answers .*: 15 .*{key}", caplog.text)) == 1
     assert named_before.count(False) < 30
+
+    cause = advice.explain_no_gain(run.folder, is_worse=False)
+    assert key in cause
 
 
 def test_no_more_is_in_flight_than_the_window_allows(tmp_path):

@@ -44,7 +44,7 @@ class ResultDifference:
     p_value: float
     """The p-value of the exact McNemar test on won and lost tasks.
 
-    Tasks mined from the same function count once, as won or lost by majority.
+    The tasks of one family count once, as won or lost by majority.
     """
     won_cut_off: int
     """The number of won tasks whose answer in the first result was truncated at the token limit."""

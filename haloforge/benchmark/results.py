@@ -41,8 +41,8 @@ def count_solved(result: Result, by: str = "greedy") -> int:
 
 
 def get_families(result: Result) -> dict[str, str]:
-    """Return each task's family, by task id. A task without a family forms its own."""
-    return {id_: problem.get("family") or id_ for id_, problem in result["problems"].items()}
+    """Return each task's family, by task id: its mined function, the group that `improve` found, or itself."""
+    return {id_: problem.get("family") or problem.get("group") or id_ for id_, problem in result["problems"].items()}
 
 
 def get_cost(result: Mapping[str, Any], key: str) -> float | None:

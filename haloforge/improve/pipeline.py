@@ -35,6 +35,7 @@ from haloforge.improve.folder import (
     describe_options,
     write_settings,
 )
+from haloforge.improve.groups import store_groups
 from haloforge.improve.harm import Choice, RegressionCheck, passes_validation
 from haloforge.improve.ordinary import OrdinaryEvaluator
 from haloforge.improve.tasks import TaskMaker
@@ -292,6 +293,9 @@ class Pipeline:
         """Check the trained model for regressions, evaluate and export it, and return the summary."""
         folder = self._folder
         experiment = self._experiment
+        if not self._steps.is_done(REPORT_STEP):  # a finished report keeps its verdict
+            store_groups(folder, experiment)
+
         cycles = self._folder.list_cycles()
         raft_gained = bool(cycles) and RunFolder.read(folder.run).best.cycle > 0
         has_gained = {folder.run: raft_gained, folder.sft: self._fine_tuning_passes(min_gain=1)}

@@ -76,6 +76,8 @@ class FakeCommands:
         """How many of ten tasks each measurement solves; 1 if it is not listed."""
         self.exit_code, self.stops_after_cycles = 3, False
         self.task_s, self.functions = 0.1, 10
+        self.has_real_ids = False
+        """Whether the held-out results name the file's tasks, and not ten mined ones."""
 
     def improve(self, hours=8, teacher=(), **settings):
         settings["model.name"] = str(self.model)
@@ -120,9 +122,11 @@ class FakeCommands:
             {"greedy_cut_off": False, "samples": 0, "passed": 0, "cut_off": 0},
         )
         tasks = read_prompts(given["--prompts"]) if output.stem in ("tried", "replay") else []
-        ids = [task.id for task in tasks] or map(str, range(10))
+        is_real = self.has_real_ids and output.stem in ("before", "after")
+        named_tasks = read_prompts(given["--prompts"]) if is_real else tasks
+        ids = [task.id for task in named_tasks] or map(str, range(10))
         problems = {
-            id: {"greedy": n < solved, "category": "gap", "family": f"f{n % self.functions}", **rest}
+            id: {"greedy": n < solved, "category": "gap", "family": "" if is_real else f"f{n % self.functions}", **rest}
             for n, id in enumerate(ids)
         }
         about = {
@@ -634,3 +638,22 @@ def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch)
         assert len(files) == 1
     again = finish(command(tmp_path, *line.split(), module="haloforge"))
     assert (again.endswith(summary), "$ haloforge" in again) == (True, False)
+
+
+@pytest.mark.parametrize("is_reported", [False, True])
+def test_related_held_out_tasks_count_once_unless_the_folder_has_its_report(fake, monkeypatch, is_reported):
+    rows = [json.loads(line) for line in write_tasks(fake.tasks, 48).read_text().splitlines()]
+    rows = [row | {"id": f"t{n}", "reference": f"int main() {{ return {n // 4}; }}"} for n, row in enumerate(rows)]
+    fake.tasks.write_text("".join(json.dumps(row) + "\n" for row in rows))
+    fake.has_real_ids = True
+    fake.solved |= {"before": 0, "after": 8}
+    if is_reported:
+        with monkeypatch.context() as earlier_release:
+            earlier_release.setattr(pipeline, "store_groups", lambda *_: None, raising=False)
+            fake.improve()
+
+    summary = fake.improve()
+    won = read_prompts(fake.folder / "heldout.jsonl")[:8]
+    observations = 8 if is_reported else len({task.reference for task in won})
+    assert f"(p = {2 / 2**observations:.2g})" in summary.splitlines()[0]
+    assert f"p = {2 / 2**observations:.3g}" in (fake.folder / "report.html").read_text()

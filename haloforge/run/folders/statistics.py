@@ -268,6 +268,7 @@ class Statistics(TypedDict):
     criterion        REWARD, if a reward function scores the samples
     best_update      the update of `final_model`, if that is from within its cycle
     is_open          whether it has trained since it last tested its selected model
+    is_caught_up     whether a control has stopped within a cycle, where its real run did
     noise            the difference between engine and trainer, in nats per token
     seconds          see haloforge.progress.time_sheet
     """

@@ -32,7 +32,7 @@ def count_cycles(
     if config.raft.num_cycles:
         return config.raft.num_cycles
     if control_of:
-        return max(1, _count_complete_cycles(RunFolder.read(control_of)))
+        return max(1, _count_cycles_with_updates(RunFolder.read(control_of)))
     if deadline and config.generation.temperature_start is None:
         return None
 
@@ -43,6 +43,11 @@ def count_cycles(
 
 def _count_complete_cycles(folder: RunFolder) -> int:
     return max((entry["cycle"] for entry in folder.statistics["cycles"] if entry.get("complete")), default=0)
+
+
+def _count_cycles_with_updates(folder: RunFolder) -> int:
+    complete = _count_complete_cycles(folder)
+    return complete + bool(folder.read_updates([complete + 1]))
 
 
 def _number_cycles(num_cycles: int | None) -> Iterator[int]:
@@ -72,12 +77,21 @@ def is_finished(folder: RunFolder, config: RaftConfig, num_cycles: int | None) -
 
 
 def schedule_updates(cycle: Cycle, folder: RunFolder, get_deadline: Callable[[], Deadline | None]) -> Iterator[Update]:
-    """Yield the cycle's pending updates, as long as one more is expected to end before the deadline."""
+    """Yield the cycle's pending updates, as long as one more is expected to end before the deadline.
+
+    A control run also ends where the real run did.
+    """
+    folder.statistics["run"].pop("is_caught_up", None)
     latest_cycles = range(cycle.number - TIMED_UPDATES, cycle.number + 1)
     stored_durations = [measure_update(update) for update in folder.read_updates(latest_cycles)]
     resumed_at = len(cycle.done)
 
     while not cycle.is_finished:
+        if cycle.plan[len(cycle.done)].is_beyond_real_run:
+            folder.statistics["run"]["is_caught_up"] = True
+            log.info("the control ends with the real run, after %d updates of cycle %d", len(cycle.done), cycle.number)
+            return
+
         # Of an earlier command's updates take the median, so that one slow update cannot block every later command.
         recent_durations = [measure_update(update) for update in cycle.done[resumed_at:][-TIMED_UPDATES:]]
         if stored_durations and not recent_durations:

@@ -61,6 +61,8 @@ class Update:
     """The text that the answers begin with, by prompt id."""
     control_count: int | None
     """In a control run, the number of samples that the real run kept in this update."""
+    is_beyond_real_run: bool = False
+    """In a control run, whether the real run has ended before this update. The control then ends there too."""
     is_sft: bool = False
     """Whether the references take the place of samples."""
     exploration_scale: float | None = None
@@ -171,7 +173,7 @@ def plan_updates(
 
     plan = _CyclePlan(_divide_cycle(prompts, cycle, outcomes), _plan_prefills(prompts, outcomes))
     if control_of:
-        plan = _follow_run(prompts, cycle, control_of, plan.groups)
+        plan = _follow_run(prompts, cycle, control_of, plan)
     prefills = plan.prefills if raft.prefill_from_reference else {}
 
     return [
@@ -181,7 +183,8 @@ def plan_updates(
             is_last=number == len(plan.groups),
             counts=group,
             prefills={id_: prefills[id_] for id_ in group if prefills.get(id_)},
-            control_count=plan.kept_counts[number - 1] if plan.kept_counts else None,
+            control_count=plan.kept_counts[number - 1] if number <= len(plan.kept_counts) else None,
+            is_beyond_real_run=plan.is_open and number > len(plan.kept_counts),
             is_sft=cycle in prompts.folder.reference_cycles,
         )
         for number, group in enumerate(plan.groups, 1)
@@ -194,6 +197,8 @@ class _CyclePlan(NamedTuple):
     prefills: dict[str, str]
     kept_counts: Sequence[int] = ()
     """In a control run, how many samples the real run kept in each update."""
+    is_open: bool = False
+    """In a control run, whether the real run has ended within this cycle, after the updates of `kept_counts`."""
 
 
 def _divide_cycle(prompts: TrainingPrompts, cycle: int, outcomes: Mapping[str, PromptOutcome]) -> list[dict[str, int]]:
@@ -211,23 +216,40 @@ def _divide_cycle(prompts: TrainingPrompts, cycle: int, outcomes: Mapping[str, P
     return split_evenly(counts, samples_per_update)
 
 
-def _follow_run(prompts: TrainingPrompts, cycle: int, control_of: Path, own_groups: list[dict[str, int]]) -> _CyclePlan:
-    """Copy a control run's plan from the real run. If that has no updates in this cycle, use `own_groups`."""
+def _follow_run(prompts: TrainingPrompts, cycle: int, control_of: Path, own: _CyclePlan) -> _CyclePlan:
+    """Copy a control run's plan from the real run. If that has no updates in this cycle, use the `own` groups."""
     run = RunFolder.read(control_of)
-    if run.has_begun(cycle) and "trained" not in run.cycle(cycle):
-        raise BadInput(f"{control_of} (raft.control_of) is in the middle of cycle {cycle}: let it finish that first")
-
     updates = run.read_updates([cycle])
+    is_open = run.has_begun(cycle) and "trained" not in run.cycle(cycle)
+    if is_open and not updates:
+        if cycle == 1:
+            raise BadInput(f"{control_of} (raft.control_of) has not finished an update: continue that run first")
+        return own._replace(is_open=True)
+
     prefills = {id_: text for update in updates for id_, text in update.get("openings", {}).items()}
     if not prompts.config.raft.update_size:
         kept_count = sum(1 for _ in run.rows(cycle, "kept").read())
-        return _CyclePlan(own_groups, prefills, [kept_count])
+        return _CyclePlan(own.groups, prefills, [kept_count])
     if not updates:
-        return _CyclePlan(own_groups, prefills)
+        return _CyclePlan(own.groups, prefills)
 
     groups = [update["prompts"] for update in updates]
     _require_prompts(prompts, groups, control_of)
-    return _CyclePlan(groups, prefills, [update["kept"] for update in updates])
+    followed = _CyclePlan(groups, prefills, [update["kept"] for update in updates])
+    return _add_rest_of_cycle(followed, own) if is_open else followed
+
+
+def _add_rest_of_cycle(followed: _CyclePlan, own: _CyclePlan) -> _CyclePlan:
+    """Append the updates that the real run has yet to do.
+
+    The control stops before them. It plans them because an update's place in its cycle affects sampling and training.
+    """
+    sampled_ids = {id_ for group in followed.groups for id_ in group}
+    rest = [{id_: count for id_, count in group.items() if id_ not in sampled_ids} for group in own.groups]
+    rest_prefills = {id_: text for id_, text in own.prefills.items() if id_ not in sampled_ids}
+
+    groups = [*followed.groups, *filter(None, rest)]
+    return _CyclePlan(groups, followed.prefills | rest_prefills, followed.kept_counts, is_open=True)
 
 
 def _split_references(counts: Mapping[str, int], size: int, done: Sequence[UpdateEntry]) -> list[dict[str, int]]:

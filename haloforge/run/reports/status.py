@@ -91,6 +91,8 @@ class RunStatus:
         if reason == "finished":  # the command ended normally, but cycles are left
             stage = None
             reason = "deadline reached"
+            if self.statistics["run"].get("is_caught_up"):
+                return f"stopped in cycle {self.cycle} (the real run ends here)"
 
         headline = f"stopped in cycle {self.cycle}"
         if stage:

@@ -20,7 +20,7 @@ from haloforge.run.loop.training_prompts import shuffle_ids
 from haloforge.run.reports.report import format_details
 from haloforge.run.reports.status import read_status
 from tests.support.fake_runs import Following, make_small, play, read_ending, results
-from tests.support.fakes import prompt, read_adapter
+from tests.support.fakes import CutOff, prompt, read_adapter
 
 HOUR = 3600
 
@@ -96,17 +96,67 @@ def test_one_slow_update_does_not_keep_the_next_night_from_training(tmp_path, ni
     assert len(run.trainer.updates) > 10
 
 
-def test_a_run_in_the_middle_of_a_cycle_is_not_finished_and_has_no_control_yet(tmp_path, night):
+def test_a_run_in_the_middle_of_a_cycle_is_not_finished(tmp_path, night):
     run = night.make(path := tmp_path / "run", hours=1)
     run.folder.write_config(run.config.model_dump(mode="json"))
     run.progress = ProgressFile(path)
     with closing_progress(run.progress):
         play(run)
     assert read_status(path).headline == "stopped in cycle 1 (deadline reached); the same command continues it"
-    control = night.make(tmp_path / "control", selection="uniform")
-    control.control_of = path
-    with pytest.raises(BadInput, match="in the middle of cycle 1"):
+
+
+def play_control(night, path, real_path, **settings):
+    control = night.make(path, selection="uniform", **settings)
+    control.control_of = real_path
+    control.progress = ProgressFile(path)
+    with closing_progress(control.progress):
         play(control)
+    return control
+
+
+def list_steps(folder):
+    return [(row["prompts"], row["kept"], row["decided"]) for row in folder.read_updates([1, 2, 3])]
+
+
+@pytest.mark.parametrize(
+    ("hours", "cycle", "num_cycles", "overlaps"), [(2, 1, None, False), (6, 2, None, True), (2, 1, 3, True)]
+)
+def test_a_control_ends_and_is_tested_where_the_deadline_ended_its_run(
+    tmp_path, night, hours, cycle, num_cycles, overlaps
+):
+    settings = {"num_cycles": num_cycles, "overlaps": overlaps, "prompts_per_cycle": 42}
+    run = night.make(tmp_path / "run", hours=hours, **settings)
+    play(run)
+    assert run.folder.best.cycle == cycle
+    assert run.folder.best.update
+
+    control = play_control(night, tmp_path / "control", run.folder.path, **settings)
+    assert list_steps(control.folder) == list_steps(run.folder)
+    assert control.folder.best == run.folder.best
+    assert "eval" in find_test_figures(control.folder.statistics, run.folder.best)
+    assert "(the real run ends here)" in read_status(control.folder.path).headline
+
+
+@pytest.mark.parametrize("overlaps", [False, True])
+def test_a_control_that_follows_two_nights_equals_one_that_follows_the_whole_run(tmp_path, night, overlaps):
+    settings = {"overlaps": overlaps, "prompts_per_cycle": 42}
+    for hours in (2, None):
+        play(night.make(tmp_path / "run", hours=hours, **settings))
+        play_control(night, tmp_path / "nights", tmp_path / "run", **settings)
+    play_control(night, tmp_path / "long", tmp_path / "run", **settings)
+
+    nights, long = ({k: v for k, v in results(tmp_path / n).items() if "eval" not in k} for n in ("nights", "long"))
+    assert nights == long
+
+
+def test_a_run_without_a_finished_update_has_no_control_yet(tmp_path, night):
+    run = night.make(tmp_path / "run")
+    run.generator.fail_after = 20
+    with pytest.raises(CutOff):
+        play(run)
+
+    with pytest.raises(BadInput, match="has not finished an update"):
+        play_control(night, tmp_path / "control", run.folder.path)
 
 
 def test_evaluation_that_nobody_sized_keeps_to_its_share(tmp_path, night):

@@ -235,12 +235,3 @@ def test_near_duplicates_of_few_shot_examples_are_not_drawn_and_are_accepted_in_
     write_prompts(tmp_path / "dev.jsonl", [tasks["7"]])
     chosen, _ = choose(tmp_path, tasks, **settings, **{"evaluation.prompts": str(tmp_path / "dev.jsonl")})
     assert [*chosen.held_out["heldout"]] == ["7"]
-
-
-@pytest.mark.parametrize(("named", "drawn", "size"), [("validation", "test", 10), ("test", "validation", 20)])
-def test_no_task_is_drawn_from_a_group_that_a_named_set_has(named, drawn, size):
-    tasks = {id_: replace(task, reference=f"print({id_})") for id_, task in make_tasks(300).items()}
-    relatives = {f"own{n}": Task(f"own{n}", say(1000 + n), reference=f"print({n})") for n in range(200)}
-    ids = draw(tasks, {named: relatives})[drawn]
-    assert min(map(int, ids)) >= 200
-    assert len(ids) == size

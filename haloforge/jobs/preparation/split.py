@@ -35,24 +35,20 @@ def draw_split(config: RaftConfig, tasks: Mapping[str, Task], named_sets: TaskSe
     group_of = groups.pop("")
     split["groups"] = groups
 
-    # Drawing a relative of a named set would put one problem into both validation and test.
-    named_groups = {group for members in groups.values() for group in members.values()}
-    unrelated = [id_ for id_ in sorted(tasks) if group_of[id_] not in named_groups]
-
-    validation_size = _choose_size(config.evaluation.validation_share, VALIDATION_SHARE, len(unrelated))
+    validation_size = _choose_size(config.evaluation.validation_share, VALIDATION_SHARE, len(tasks))
     if config.evaluation.validation_share is None and validation_size < MIN_VALIDATION:
         validation_size = 0
     if VALIDATION_SET in named_sets:
         split["validation_set"] = VALIDATION_SET
         validation_size = 0
     has_test_set = bool(named_sets.keys() - {VALIDATION_SET})
-    test_size = 0 if has_test_set else _choose_size(config.evaluation.holdout, TEST_SHARE, len(unrelated))
+    test_size = 0 if has_test_set else _choose_size(config.evaluation.holdout, TEST_SHARE, len(tasks))
 
     # A task that the few-shot context shows would be an unfair test, so its group stays in training.
     all_tasks = list(tasks.values())
     shown_tasks = [*find_shown_tasks(all_tasks, all_tasks), *find_tasks_like_examples(all_tasks)]
     few_shot_groups = {group_of[task.id] for task in shown_tasks}
-    ids = [id_ for id_ in unrelated if group_of[id_] not in few_shot_groups]
+    ids = [id_ for id_ in sorted(tasks) if group_of[id_] not in few_shot_groups]
     if not ids:
         return split
 

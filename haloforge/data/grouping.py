@@ -15,11 +15,14 @@ MAX_WORDINGS = 16
 """A group with more distinct questions than this in one language shares a label or template, and not a problem."""
 
 
-def group_tasks(tasks: Sequence[Task]) -> list[int]:
+def group_tasks(tasks: Sequence[Task], keeps_templates_together: bool = False) -> list[int]:
     """Return a group number for each task.
 
     Tasks share a group if their questions are equal or nearly equal, if they have the same reference, if they were
     mined from the same function, or if they are one problem in several languages.
+
+    Args:
+        keeps_templates_together: nearly equal questions form a group even if they are more than MAX_WORDINGS.
     """
     questions = [write_question(task) for task in tasks]
     plain_questions = [normalise_text(question) for question in questions]
@@ -46,7 +49,9 @@ def group_tasks(tasks: Sequence[Task]) -> list[int]:
         return max(map(len, wordings.values())) <= MAX_WORDINGS
 
     mined = _collect((family, index) for index, family in functions.items())
-    groups = [*mined, *equal, *filter(is_one_problem, [*similar, *same_reference, *translations])]
+    if not keeps_templates_together:
+        similar = list(filter(is_one_problem, similar))
+    groups = [*mined, *equal, *similar, *filter(is_one_problem, [*same_reference, *translations])]
     return join_pairs(len(tasks), _pair_up(groups))
 
 

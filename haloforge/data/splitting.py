@@ -39,9 +39,11 @@ def split_rows(rows: Sequence[Row], folder: Path, shares: Sequence[float], seed:
     """Return the part of each row, for tasks and SFT rows. `shares` begins with that of the training part."""
     tasks = [parse_for_grouping(row, folder) for row in rows]
 
+    # A run removes near-duplicates of held-out tasks from training. Here no row is lost, so they stay together.
+    groups = group_tasks(tasks, keeps_templates_together=True)
+
     # A group is named after its first question, so that rows of other groups do not change its place in the draw.
     names: dict[int, str] = {}
-    groups = group_tasks(tasks)
     families = [names.setdefault(group, write_question(task)) for group, task in zip(groups, tasks, strict=True)]
     return assign_groups(families, shares, seed)
 

@@ -245,8 +245,8 @@ def test_texts_that_are_alike_are_on_one_side(data, tmp_path):
         "in",
         "it",
     ]
-    texts = [" ".join([*words[n % 7 :], f"then add {n // 7}"]) for n in range(14)] + [
-        f"print {n} squares" for n in range(126)
+    texts = [" ".join([*words[n % 7 :], f"then add {n // 7}"]) for n in range(70)] + [
+        f"print {n} squares" for n in range(70)
     ]
     groups = group_near_duplicates(texts)
     assert groups[0] == groups[7] != groups[70]

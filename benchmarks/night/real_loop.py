@@ -75,10 +75,9 @@ class FakeEngine(Following):
 
 
 class FakeLearner(FakeTrainer):
-    def __init__(self, world: World, first_rate: float, samples_per_kept: float) -> None:
+    def __init__(self, world: World) -> None:
         super().__init__()
         self.world = world
-        self.work_per_rate = samples_per_kept / first_rate
 
     async def update(
         self,
@@ -98,7 +97,8 @@ class FakeLearner(FakeTrainer):
             progress = replace(progress, references=progress.references + len(examples))
         elif examples:
             world.now += ANSWER_S * len(examples)
-            progress = replace(progress, samples=progress.samples + len(examples) * learning_rate * self.work_per_rate)
+            samples = len(examples) / START_SKILL  # the trainer gets only those that passed
+            progress = replace(progress, samples=progress.samples + samples)
             if world.now > world.learner.breaks_at_s and not world.broken_s:
                 world.broken_s.append(world.now)
                 progress = replace(progress, is_broken=True)
@@ -157,7 +157,7 @@ def play_night(learner: Learner, size: int, path: Path, seconds: float = NIGHT_S
             {TEST_SET: file.test},
             FakeEngine(world),
             FakeVerifier(),
-            FakeLearner(world, file.config.training.learning_rate, samples_per_kept=1 / START_SKILL),
+            FakeLearner(world),
             overlaps=True,
             deadline=Deadline.after(seconds),
             sheet=TimeSheet(lambda: world.now),

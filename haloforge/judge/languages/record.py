@@ -32,7 +32,7 @@ class Syntax:
     function: str = ""
     """Pattern of a function's head, with its name in a group. By default the name is the word before a parenthesis."""
     method: str = ""
-    """Pattern of a method's head, where `function` does not match those. It counts only after the start of a class."""
+    """Pattern of a method's head with empty parentheses, if `function` misses methods. It counts only in a class."""
     defines: str = ""
     """Pattern of other ways to define the name NAME, such as those without braces."""
     header: str = ""

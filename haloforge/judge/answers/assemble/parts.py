@@ -34,11 +34,12 @@ from haloforge.judge.profiles import get_profile
 _GO_EMPTY_TYPE = re.compile(r"\b(?:interface|struct)\s*\{\s*\}")
 _GO_FUNC = re.compile(r"^[ \t]*func\b", re.M)
 _FUNCTION_END = re.compile(r"\s*\}[ \t]*\n?")
-_SIGNATURE_END = re.compile(r"\)[^\n().]*(?:\.\w[^\n().]*)*(?:\n\s*where\b[^{};]*)?\Z")
+_SIGNATURE_END = re.compile(r"\)[^\n().]*(?:\.\w[^\n().]*)*(?:\n\s*where\s+'?\w+ ?:[^{};]*)?\Z")
 """Matches the end of a signature: the `)` of the parameters, any return type on the same line, and a `where` clause."""
 _CLASS_START = re.compile(r"\bclass\b[^\n{]{0,200}\{")
 _PARAMETERS = re.compile(r"\([^()]*\)")
 _MAX_PARAMETERS_LENGTH = 500
+"""Bounds the search for a head's opening parenthesis, which is repeated at every brace."""
 _SENTENCE_START = re.compile(r"\W*[A-Z][a-z]+:? (?:[a-zA-Z+#`]+:? )+[\w`]|.*`")
 """Matches a line of prose, such as "Write a function add(a, b)", or any with a backtick; not `int add(int a)`."""
 _PLAIN_CALL = re.compile(r"(?<![.\w])([A-Za-z_]\w*)\s*\(")

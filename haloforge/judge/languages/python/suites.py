@@ -176,16 +176,15 @@ def _is_check_failure() -> bool:
 
 def _bind(suite: dict[str, Any], ask: Callable[[str], Any], namespace: dict[str, Any]) -> None:
     """Bind the names that tests use without importing: first the prompt's, then those that only the answer has."""
-    if suite["given"]:
-        exec(_code(suite["given"]), namespace)
-    for name in suite["asked"]:
-        with contextlib.suppress(AttributeError):
-            namespace[name] = ask(name)
-
     if suite["reassigned"]:
         namespace["__builtins__"] = _BuiltinsWithVariables(suite["reassigned"], ask)
-        for name in suite["reassigned"]:
-            namespace.pop(name, None)
+    if suite["given"]:
+        exec(_code(suite["given"]), namespace)
+
+    for name in suite["asked"]:
+        if name not in suite["reassigned"]:
+            with contextlib.suppress(AttributeError):
+                namespace[name] = ask(name)
 
 
 class _BuiltinsWithVariables(dict[str, Any]):

@@ -200,6 +200,14 @@ def test_the_tests_see_the_current_value_of_a_global_variable(verifier, tests, f
     assert [(verdict.success, verdict.trust) for verdict in verdicts] == [(True, trust), (False, trust)]
 
 
+def test_a_helper_of_the_prompt_sees_the_variable_that_the_answer_changes(verifier):
+    prompt = 'total = 0\ndef show():\n    return total\ndef f(n):\n    """Add n."""\n'
+    right = f"{prompt}    global total\n    total += n"
+    tests = "f(2)\nassert show() == 2"
+    verdicts = [judge(verifier, code, tests, prompt=prompt, reference=right) for code in (right, prompt)]
+    assert [verdict.success for verdict in verdicts] == [True, False]
+
+
 def test_what_the_prompt_imports_is_not_taken_from_the_answer(verifier):
     prompt = 'from decimal import Decimal\n\ndef half(n):\n    """Half of n."""\n'
     tests = "assert half(3) == Decimal('1.5')"

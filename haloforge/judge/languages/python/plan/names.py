@@ -53,9 +53,9 @@ def divide_names(
     # Provide the prompt's code and the reference's imports, then the imports that the tests omit.
     lines: list[str] = []
     given: set[str] = set()
-    answers_own = find_reassigned_globals(reference or "").union(entry_points)
+    variables = find_reassigned_globals(reference or "")  # the answer changes these, so the tests get no copy
     for node in [*assembling.find_given_code(task, entry_points), *reference_imports]:
-        new_names = assembling.find_bound_names(node) - given - answers_own
+        new_names = assembling.find_bound_names(node) - given - variables - set(entry_points)
         if new_names:
             given |= new_names
             text = ast.unparse(node)
@@ -71,6 +71,8 @@ def divide_names(
     given_code = "\n".join(lines) if given & needed else ""
 
     asked = needed - given
+    if variables:
+        asked |= variables & find_globals(given_code).used  # the prompt's helpers may read them too
     if not asked and not imports_answer:  # the answer's function may be named like a builtin
         asserts = [node for node in nodes if isinstance(node, ast.Assert)]
         checked = {name for node in asserts for name in assembling.list_callees(node)[:1]}

@@ -20,6 +20,7 @@ from haloforge.model.metadata import read_json_object
 
 IMAGES = Path(__file__).parents[1] / "docs/images"
 WIDTH = 1280
+MARGIN = 12
 
 
 def wait_for_cycle(run: Path, cycle: int) -> None:
@@ -48,6 +49,12 @@ def read_address(output: Iterable[str]) -> str:
     raise RuntimeError("`haloforge ui` printed no address")
 
 
+def take_top(page: Any, last_element: str, file: Path) -> None:
+    box = page.locator(last_element).bounding_box()
+    clip = {"x": 0, "y": 0, "width": WIDTH, "height": box["y"] + box["height"] + MARGIN}
+    page.screenshot(path=file, clip=clip, full_page=True)
+
+
 def take_page(browser: Any, run: Path) -> None:
     with subprocess.Popen([sys.executable, "-m", "haloforge", "ui", run], stdout=subprocess.PIPE, text=True) as server:
         try:
@@ -56,9 +63,9 @@ def take_page(browser: Any, run: Path) -> None:
             page.goto(address)
             page.locator("#grid td", has_text="2/2").first.click()
             page.locator("#detail").get_by_text("#include").first.wait_for()
-            page.screenshot(path=IMAGES / "report.png")
-            height = page.get_by_text("What the model writes").bounding_box()["y"] - 12
-            page.screenshot(path=IMAGES / "live.png", clip={"x": 0, "y": 0, "width": WIDTH, "height": height})
+            page.evaluate("scrollTo(0, 0)")  # the click has scrolled, and boxes are relative to the viewport
+            take_top(page, "#curves", IMAGES / "live.png")
+            take_top(page, ".columns", IMAGES / "report.png")
         finally:
             server.terminate()
 

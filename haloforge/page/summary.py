@@ -53,6 +53,7 @@ def summarise_run(statistics: Statistics, config: dict[str, Any], samples: Sampl
         "held_out": [{"name": name, "curves": set_curves} for name, set_curves in curves_by_set.items()],
         "by_set": findings_by_set,
         "validation": curves.list_validation_curve(statistics),
+        "validation_set": get_split(statistics)["validation_set"],
         "training": curves.list_training_curves(cycles),
         "times": curves.list_times(cycles),
         "settings": yaml.safe_dump(changed, sort_keys=False, allow_unicode=True) if changed else "",

@@ -156,6 +156,13 @@ def test_on_paper_won_and_lost_tasks_are_open_and_whole(visit, runs):
     assert page.evaluate(CUT_OFF) == []
 
 
+def test_a_named_validation_set_has_one_chart(visit, tmp_path):
+    page = visit(play_run(tmp_path / "run", validates=True), live=False)
+
+    see(page, "#curves .card", re.compile("^Validation tasks.*greedy 75%.*pass@1 75%"))
+    assert page.locator("#curves .spread b").all_inner_texts() == ["Validation tasks", "Training samples"]
+
+
 def test_without_javascript_there_are_the_sentence_and_a_hint(visit, runs):
     page = visit(runs[0], live=False, java_script_enabled=False)
     assert re.search("Better: 75%.*need JavaScript", page.inner_text("body"), re.S)

@@ -9,7 +9,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 from haloforge.core.records import COMPILE_ERROR, COMPILED, VIOLATION, VerifyResult
-from tests.support.fake_runs import make_run, play
+from haloforge.run.folders.statistics import make_split
+from tests.support.fake_runs import make_run, play, validate_on
 from tests.support.fakes import CutOff, FakeGenerator, FakeVerifier, prompt
 
 COMPILER_WORDS = "main.c:1:5: error: 'b' undeclared"
@@ -48,7 +49,7 @@ class FakeLimitedGenerator(FakeGenerator):
         return replace(sample, finish_reason="length") if request.prompt.id == "b" else sample
 
 
-def play_run(path, solved=LEARNS, held_out=12, checks=True, cut_after=None):
+def play_run(path, solved=LEARNS, held_out=12, checks=True, cut_after=None, validates=False):
     """Each cycle has 4 samples of 10 tasks, of which `a` cheats, and 3 samples of each held-out task."""
 
     def answer(request, _):
@@ -65,6 +66,9 @@ def play_run(path, solved=LEARNS, held_out=12, checks=True, cut_after=None):
     run = make_run(
         path, generator, FakeCompiler(), held_out={"seen": tasks} if tasks else {}, num_cycles=len(solved) - 1
     )
+    if validates:
+        run.folder.statistics["run"]["split"] = make_split() | {"validation_set": "seen"}
+        validate_on(run, tasks.values())
     run.folder.write_config(run.config.model_dump(mode="json"))
     with suppress(CutOff), ThreadPoolExecutor() as other:  # Playwright keeps an event loop in this thread
         other.submit(play, run).result()

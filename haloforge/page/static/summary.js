@@ -9,12 +9,26 @@ const makeSentence = ({ word, reason }) => [
   make("b", { class: TONES[word] ?? "open" }, `${word}:`),
   ` ${keepTogether(reason)}`,
 ];
-const nameSet = (name) => (name === "heldout" ? "Held-out tasks" : `Held-out tasks of the set “${name}”`);
+const nameSet = (name) => (name === "heldout" ? "Test tasks" : `Test set “${name}”`);
 const BANDS = "Bands are 95% intervals.";
 
+function makeCharts(summary) {
+  const chart = (title, curves, note) => makeChart(title, Object.entries(curves), note, summary.shows_rewards);
+
+  // A named validation set is among the held-out sets too, but its greedy curve there has only the ends of cycles.
+  const namedSet = summary.held_out.find(({ name }) => name === summary.validation_set);
+  const testSets = summary.held_out.filter((set) => set !== namedSet);
+  const validation = { ...namedSet?.curves, greedy: summary.validation };
+
+  return [
+    ...testSets.map(({ name, curves }) => chart(nameSet(name), curves, summary.by_set[name] ?? BANDS)),
+    chart("Validation tasks", validation, "They select the checkpoint, so its score is optimistic."),
+    chart("Training samples", summary.training, "A gain on training tasks may not generalise."),
+  ];
+}
+
 export function showSummary(run) {
-  const { finding, about, notes, held_out: sets, by_set: sentences, validation, training, times, settings } = run.summary;
-  const chart = (title, curves, note) => makeChart(title, curves, note, run.summary.shows_rewards);
+  const { finding, about, notes, times, settings } = run.summary;
   document.title = `${run.name}: ${finding.word.toLowerCase()} · haloforge`;
   fill(findById("name"), run.name);
   fill(findById("finding"), makeSentence(finding));
@@ -22,12 +36,7 @@ export function showSummary(run) {
     findById("about"),
     [about, ...notes].map((text) => make("p", {}, text)),
   );
-  fill(
-    findById("curves"),
-    sets.map(({ name, curves }) => chart(nameSet(name), Object.entries(curves), sentences[name] ?? BANDS)),
-    chart("Validation tasks", [["greedy", validation]], "They select the checkpoint, so its score is optimistic."),
-    chart("Training samples", Object.entries(training), "A gain on training tasks may not generalise."),
-  );
+  fill(findById("curves"), makeCharts(run.summary));
   fill(findById("times"), makeTimes(times));
   fill(findById("settings"), settings);
   findById("since-start").hidden = !finding.sides;

@@ -1,4 +1,4 @@
-"""Derives two training files from the prepared `codeforces_cpp`: `python derive_data.py FOLDER`."""
+"""Derives the script's input files from the prepared `codeforces_cpp`: `python derive_data.py FOLDER`."""
 
 import json
 import sys
@@ -19,6 +19,11 @@ def keep_only_program(solution: Row) -> Row:
     return {"messages": [*question, short_answer]}
 
 
+def ask_for_cpp(problem: Row) -> Row:
+    """Name the language in the prompt. A contest problem allows any, and the model sees nothing but the prompt."""
+    return {**problem, "prompt": f"{problem['prompt'].rstrip()}\n\nWrite the answer in C++."}
+
+
 def drop_tests(problem: Row) -> Row:
     """Return a task that any compiling program solves."""
     return {"id": problem["id"], "prompt": problem["prompt"], "language": "cpp", "tests_kind": "compile_only"}
@@ -33,5 +38,7 @@ def convert_file(source: Path, target: Path, convert_row: Callable[[Row], Row]) 
 
 if __name__ == "__main__":
     folder = Path(sys.argv[1])
-    convert_file(folder / "solutions.jsonl", folder / "programs.jsonl", keep_only_program)
+    convert_file(folder / "original/solutions.jsonl", folder / "programs.jsonl", keep_only_program)
+    convert_file(folder / "original/problems.jsonl", folder / "problems.jsonl", ask_for_cpp)
+    convert_file(folder / "original/test.jsonl", folder / "test.jsonl", ask_for_cpp)
     convert_file(folder / "problems.jsonl", folder / "problems_without_tests.jsonl", drop_tests)

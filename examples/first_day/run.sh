@@ -17,9 +17,9 @@ measure() {
 }
 
 echo "== 1. Data"
-haloforge data prepare --dataset codeforces_cpp --format sft --limit 1000 --output data/solutions.jsonl
-haloforge data prepare --dataset codeforces_cpp --format prompts --limit 300 --output data/problems.jsonl
-haloforge data prepare --dataset codeforces_cpp --split test --limit 200 --output data/test.jsonl
+haloforge data prepare --dataset codeforces_cpp --format sft --limit 1000 --output data/original/solutions.jsonl
+haloforge data prepare --dataset codeforces_cpp --format prompts --limit 300 --output data/original/problems.jsonl
+haloforge data prepare --dataset codeforces_cpp --split test --limit 200 --output data/original/test.jsonl
 python "$here/derive_data.py" data
 
 echo "== 2. SFT"

@@ -118,6 +118,7 @@ def build_contest_repositories() -> dict[str, dict[str, bytes]]:
     }
 
 
+@pytest.mark.timeout(3600)  # 25 minutes on one slow core
 def test_the_first_day_prints_compile_rates_and_says_that_no_program_passed(tmp_path, monkeypatch):
     repositories = build_contest_repositories()
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", False)
@@ -141,6 +142,7 @@ def test_the_first_day_prints_compile_rates_and_says_that_no_program_passed(tmp_
     print(said)
 
     assert "<think>" not in (tmp_path / "data/programs.jsonl").read_text()
+    assert "says in which language to answer" not in said
     assert RunFolder.read(tmp_path / "models/compiler").cycle(5)["compile_rate"] > 0
     assert re.search(r"^sft +[\d.]+% +[\d.]+%\ncompiler +[\d.]+% +[\d.]+%$", said, re.M)
     assert "nothing was kept in cycles 1 and 2" in said.partition("== 4.")[2]

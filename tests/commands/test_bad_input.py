@@ -126,7 +126,8 @@ def made(folder: Path) -> Path:
     identity = {**schema.select_identity(RaftConfig()), "seed": 7}
     identity["model"] = {"name": "model"}  # as an earlier version wrote it, which knew fewer keys
     del identity["raft"]["min_samples"]
-    write(folder / "old/raft_statistics.json", json.dumps({"schema": 1, "run": {"identity": identity}, "cycles": []}))
+    statistics = {"schema": 1, "run": {"identity": identity}, "best_cycle": None, "cycles": []}
+    write(folder / "old/raft_statistics.json", json.dumps(statistics))
     write(folder / "file", "")
     write(folder / "torn.py", "class Mine(:\n")
     write(folder / "mute.py", "from haloforge.judge.verifiers import Verifier\nclass Mute(Verifier): pass\n")

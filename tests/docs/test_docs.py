@@ -140,6 +140,8 @@ def test_the_commands_of_a_page_that_needs_no_model_do_what_it_says(page, tmp_pa
 def test_the_commands_of_a_page_do_what_it_says(page, small_base, small_run, tmp_path):
     """Runs play one cycle where the page leaves their number to the default, and answers are short."""
     place = furnished(tmp_path, small_base, small_run)
+    if page == "docs/guides/data.md":
+        (place / "train.jsonl").unlink()  # its `data split` writes this file, and would not replace ours
     run_commands(page, place, one_cycle, TRIED | SOLVABLE)
 
 

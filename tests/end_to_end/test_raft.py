@@ -137,18 +137,34 @@ def test_another_run_with_the_same_answers_takes_their_verdicts_from_the_cache(s
     assert not all(fresh)
 
 
+PICKY_VERIFIER = """
+from haloforge.judge.verifiers import Verifier, VerifyResult
+
+
+class Picky(Verifier):
+    def verify(self, code, task):
+        passes = task.metadata["wanted"] in code
+        return VerifyResult(passes, float(passes), "looked for a piece of text")
+"""
+
+
 def test_an_engine_that_serves_full_models_goes_back_to_the_base_once_references_are_dropped(place):
-    """The references, in their fences, change the base much, but nothing solves the validation task."""
-    task = {"language": "c", "tests": CASES, "reference": PROGRAM.format(end=";")}
-    (place / "taught.jsonl").write_text("".join(json.dumps({"prompt": text, **task}) + "\n" for text in PHRASES[:-1]))
-    (place / "dev.jsonl").write_text(
-        json.dumps({"prompt": PHRASES[-1], "language": "c", "tests": [{"input": "1\n", "output": "7\n"}]})
-    )
-    options = "--tasks=taught.jsonl", "--set=evaluation.prompts={validation: dev.jsonl}", "--set=method=full"
-    output = finish(command(place, "--config", "run.yaml", "--output", "dropped", *options))
-    _, trial, sampled = statistics(place / "dropped")["cycles"]
-    assert (trial["references"], trial["loss_after"] < trial["loss_before"] / 2) == ("dropped", True), output
-    assert sampled["loss_before"] < 0.1, "the trainer's base finds the samples likely, so the engine has it too"
+    """The references teach the base to add. Only the validation task wants it to multiply, as it did before."""
+    task = {"language": "c", "tests": CASES}
+    reference = PROGRAM.format(end=";").replace("n * 2", "n + n")
+    taught = [{"prompt": text, "reference": reference, "wanted": ");\n}", **task} for text in PHRASES[:-1]]
+    (place / "taught.jsonl").write_text("".join(json.dumps(row) + "\n" for row in taught))
+    (place / "dev.jsonl").write_text(json.dumps({"prompt": PHRASES[-1], "wanted": "n * 2", **task}))
+    (place / "picky.py").write_text(PICKY_VERIFIER)
+
+    tasks = "--tasks=taught.jsonl", "--set=evaluation.prompts={validation: dev.jsonl}", "--verifier=picky.py:Picky"
+    training = "--set=method=full", "--set=training.epochs=4"
+    output = finish(command(place, "--config", "run.yaml", "--output", "dropped", *tasks, *training))
+
+    _, sft, sampled = statistics(place / "dropped")["cycles"]
+    assert (sft["references"], sft["loss_after"] < sft["loss_before"] / 2) == ("dropped", True), output
+    assert "n + n" not in (place / "dropped/cycle_2_samples.jsonl").read_text(), "the engine has the base again"
+    assert sampled["loss_before"] < 0.1, "the trainer finds these samples likely, so it has the base too"
 
 
 def test_a_deadline_ends_a_training_that_would_take_a_day(place):

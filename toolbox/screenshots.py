@@ -36,7 +36,7 @@ def take_dashboard(browser: Any, run: Path) -> None:
     page.goto(f"{read_json_object(run / 'progress.json')['dashboard']}/#/jobs/demo")
     page.locator("input[type=password]").fill(token)
     page.keyboard.press("Enter")
-    page.get_by_text("held-out tasks solved").wait_for()
+    page.get_by_text("tasks solved").wait_for()
     page.get_by_text("Total: 100").wait_for()
     page.screenshot(path=IMAGES / "dashboard.png", clip={"x": 66, "y": 462, "width": WIDTH - 66, "height": 427})
     page.close()
@@ -56,7 +56,9 @@ def take_top(page: Any, last_element: str, file: Path) -> None:
 
 
 def take_page(browser: Any, run: Path) -> None:
-    with subprocess.Popen([sys.executable, "-m", "haloforge", "ui", run], stdout=subprocess.PIPE, text=True) as server:
+    command = [sys.executable, "-m", "haloforge", "ui", str(run)]
+    # Started from there, the page shows relative paths.
+    with subprocess.Popen(command, cwd=run.parents[1], stdout=subprocess.PIPE, text=True) as server:
         try:
             address = read_address(server.stdout or ())
             page = browser.new_page(viewport={"width": WIDTH, "height": 1250})

@@ -149,10 +149,11 @@ class Picky(Verifier):
 
 
 def test_an_engine_that_serves_full_models_goes_back_to_the_base_once_references_are_dropped(place):
-    """The references teach the base to add. Only the validation task wants it to multiply, as it did before."""
+    """The references add, so the model unlearns to multiply. Only the validation task asks for that."""
     task = {"language": "c", "tests": CASES}
     reference = PROGRAM.format(end=";").replace("n * 2", "n + n")
-    taught = [{"prompt": text, "reference": reference, "wanted": ");\n}", **task} for text in PHRASES[:-1]]
+    opening, _, _ = reference.partition("n + n")
+    taught = [{"prompt": text, "reference": reference, "wanted": opening, **task} for text in PHRASES[:-1]]
     (place / "taught.jsonl").write_text("".join(json.dumps(row) + "\n" for row in taught))
     (place / "dev.jsonl").write_text(json.dumps({"prompt": PHRASES[-1], "wanted": "n * 2", **task}))
     (place / "picky.py").write_text(PICKY_VERIFIER)
@@ -163,7 +164,7 @@ def test_an_engine_that_serves_full_models_goes_back_to_the_base_once_references
 
     _, sft, sampled = statistics(place / "dropped")["cycles"]
     assert (sft["references"], sft["loss_after"] < sft["loss_before"] / 2) == ("dropped", True), output
-    assert "n + n" not in (place / "dropped/cycle_2_samples.jsonl").read_text(), "the engine has the base again"
+    assert "n * 2);" in (place / "dropped/cycle_2_kept.jsonl").read_text(), "the engine has the base again"
     assert sampled["loss_before"] < 0.1, "the trainer finds these samples likely, so it has the base too"
 
 

@@ -38,7 +38,7 @@ def take_dashboard(browser: Any, run: Path) -> None:
     page.keyboard.press("Enter")
     page.get_by_text("tasks solved").wait_for()
     page.get_by_text("Total: 100").wait_for()
-    page.screenshot(path=IMAGES / "dashboard.png", clip={"x": 66, "y": 462, "width": WIDTH - 66, "height": 427})
+    page.screenshot(path=IMAGES / "dashboard.png", clip={"x": 66, "y": 462, "width": WIDTH - 66, "height": 445})
     page.close()
 
 

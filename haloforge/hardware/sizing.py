@@ -45,11 +45,14 @@ MIN_ANSWER_TOKENS = 128
 """No suggestion lowers `generation.max_new_tokens` below this, because such short answers are of no use."""
 ASSUMED_PROMPT_TOKENS = 512
 """The length that is assumed for the longest prompt if no prompts are given."""
+SYNC_CHECK_TOKENS = 32
+"""The room after a prompt for the sync check's own samples, which may be longer than the run's answers."""
 
 
 def compute_sequence_limit(config: RaftConfig, model_dir: str, longest_prompt: int) -> int:
     """Return the engine's maximum sequence length in tokens, including one position for scoring."""
-    needed = longest_prompt + config.generation.max_new_tokens + 1
+    longest_answer = max(config.generation.max_new_tokens, SYNC_CHECK_TOKENS)
+    needed = longest_prompt + longest_answer + 1
     return config.generation.max_model_len or min(needed, read_context_length(model_dir) or needed)
 
 

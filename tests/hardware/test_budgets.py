@@ -21,6 +21,7 @@ from haloforge.hardware.sft_sizing import require_trainer_memory
 from haloforge.hardware.sizing import Sizing, compute_sequence_limit
 from haloforge.model.metadata import count_parameters
 from haloforge.model.shape import read_model_shape
+from haloforge.run.loop.sync_tokens import DECODED_TOKENS, START_IMAGE_TOKENS
 
 SMALL = MemoryNeeds(
     weights=3 * GIB, kv_per_token=28 * 1024, longest_tokens=4096, requests=64, base=3 * GIB, activations=2 * GIB
@@ -183,6 +184,14 @@ def test_the_engine_holds_the_longest_prompt_with_its_answer_and_no_more(models)
     assert (
         compute_sequence_limit(config.with_values({"generation.max_model_len": 4096}), str(models / "7B"), 300) == 4096
     )
+
+
+def test_the_sync_checks_samples_fit_an_engine_for_answers_of_one_token(models):
+    config = RaftConfig.model_validate({"generation": {"max_new_tokens": 1}})
+    decoding_prompt = len("Write.") + 1  # at most a token for each character, after a start token
+
+    assert compute_sequence_limit(config, str(models / "7B"), 1) > decoding_prompt + DECODED_TOKENS
+    assert compute_sequence_limit(config, str(models / "7B"), 300) > 300 + START_IMAGE_TOKENS
 
 
 def sizing(models, gpu, **settings):

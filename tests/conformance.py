@@ -47,6 +47,7 @@ LEAST_SPLIT = {"humaneval": 155, "mbpp": 960, "exercism_python": 60}
 """How many right answers of a set must pass with their tests in another box."""
 COMPLETIONS = ("multiple_gpt_cpp", "multiple_gpt_rust", "multiple_gpt_go", "multiple_gpt_csharp")
 """Sets whose rows also have the raw answer, which must come to the verdict of its code."""
+RANDOM_POLYNOMIALS = "its tests draw unseeded polynomials, and it fails about one run in 1,000 under plain Node too"
 EXCEPTIONS: dict[tuple[str, str], str] = {
     ("MultiPL-E/go/HumanEval_39_prime_fib", "completion"): "all given tests pass; under go test an Example of the "
     "answer's own fails, which goes where the tests bring the entry point",
@@ -55,6 +56,8 @@ EXCEPTIONS: dict[tuple[str, str], str] = {
         "code",
     ): "loops over a map, whose order Go draws anew each time, and stops at its second key: "
     "of {p, A, B} it says what its tests want or the contrary",
+    ("HumanEval-X/JavaScript/32", "code"): RANDOM_POLYNOMIALS,
+    ("HumanEvalPack/JavaScript/32/canonical", "code"): RANDOM_POLYNOMIALS,
     ("HumanEvalPack/JavaScript/25/buggy", "code"): "fills an array without end, and meets our limit of time or memory "
     "before V8's own limit of its length",
     ("piston/fallocate.py", "code"): "makes a text of 218 MB first, which its 256 MB do not hold",

@@ -191,7 +191,9 @@ class CheckpointEntry(HeldOutFigures, total=False):
     is_abandoned: bool
     """The run rolled back to an earlier checkpoint."""
     is_removed: bool
-    """It cannot be selected any more, so its weights need not be kept."""
+    """Unless it is delivered, it cannot be selected any more, so its weights need not be kept."""
+    is_delivered: bool
+    """It was `final_model` when the latest command began."""
     has_cycle_files: bool
     """Its test rows still have the file names of the cycle's end, as earlier releases wrote them."""
 
@@ -294,6 +296,10 @@ class Checkpoint(NamedTuple):
 
 def get_checkpoint(entry: CheckpointEntry) -> Checkpoint:
     return Checkpoint(entry["cycle"], entry["update"])
+
+
+def is_selectable(entry: CheckpointEntry) -> bool:
+    return entry.get("is_delivered", False) or not entry.get("is_removed")
 
 
 def get_best(statistics: Statistics) -> Checkpoint:

@@ -127,6 +127,13 @@ class Checkpoints:
 
     # ── selection and rollback ──────────────────────────────────────────────────────────────────────────────────
 
+    def keep_delivered(self) -> None:
+        """Mark the model that the previous command ended with, so that this command cannot lose it."""
+        for entry in self._entries[1:]:
+            entry.pop("is_delivered", None)
+            if get_checkpoint(entry) == self.folder.best:
+                entry["is_delivered"] = True
+
     def find_regression(self, samples: int) -> str | None:
         """Describe the significant regression of the last scheduled checkpoint up to `samples`.
 
@@ -161,6 +168,8 @@ class Checkpoints:
                 entry["is_abandoned"] = True
             if candidate is None or not candidate.has_weights:
                 entry["is_removed"] = True
+            if self._lineage.delivered is None:
+                entry.pop("is_delivered", None)
 
         link_final_model(self.folder, self._lineage.select().checkpoint, self.answering.weights.start_adapter)
         remove_unneeded_models(self.folder, self.control_of)
@@ -247,8 +256,13 @@ class Checkpoints:
         group_of = split["groups"].get(split["validation_set"] or VALIDATION_SET, {})
         groups = number_groups(group_of.get(id_, id_) for id_ in self.tasks)
 
-        start, *trained = (self._read_candidate(entry) for entry in self._entries if not entry.get("is_abandoned"))
-        return Lineage(start, groups, trained)
+        lineage = Lineage(self._read_candidate(self._entries[0]), groups)
+        for entry in self._entries[1:]:
+            if not entry.get("is_abandoned"):
+                lineage.trained.append(self._read_candidate(entry))
+            if entry.get("is_delivered"):
+                lineage.delivered = self._read_candidate(entry) if entry.get("is_abandoned") else lineage.trained[-1]
+        return lineage
 
     def _read_candidate(self, entry: CheckpointEntry) -> Candidate:
         checkpoint = get_checkpoint(entry)

@@ -51,6 +51,7 @@ class Candidate:
     """The checkpoint was saved only because a command ended. It can be selected, but never influences training, so that
     a resumed run equals an uninterrupted one."""
     has_weights: bool = True
+    """The run keeps its weights for selection and rollback. A delivered checkpoint's are kept regardless of this."""
 
 
 class _Average(NamedTuple):
@@ -67,6 +68,9 @@ class Lineage:
     start: Candidate
     groups: Groups
     trained: list[Candidate] = field(default_factory=list)
+    delivered: Candidate | None = None
+    """The model that the previous command ended with. It stays selectable even if a rollback abandons it. Like a
+    closing checkpoint, it has no say in training."""
     _averages: dict[tuple[Candidate, ...], _Average] = field(default_factory=dict)
     _differences: dict[frozenset[Candidate], bool] = field(default_factory=dict)
 
@@ -85,11 +89,16 @@ class Lineage:
         if selected.is_closing:
             needed.append(selected)
         for candidate in self.trained:
-            candidate.has_weights = candidate.has_weights and candidate in needed
+            # Where a command ends must not change which scheduled checkpoints a rollback can choose from.
+            if candidate not in needed and (candidate.is_closing or not new.is_closing):
+                candidate.has_weights = False
 
     def select(self) -> Candidate:
-        """Return the checkpoint that becomes `final_model`."""
-        return self._find_best(self.trained)
+        """Return the checkpoint that becomes `final_model`. Ties go to the latest."""
+        best = self._find_best(self.trained)
+        if self.delivered is None:
+            return best
+        return max(best, self.delivered, key=lambda candidate: (self._measure_gain(candidate), candidate.samples))
 
     def find_regression(self, look: int) -> Gain | None:
         """Return the newest checkpoint's regression from the best earlier one, if it is significant.
@@ -111,7 +120,17 @@ class Lineage:
         """
         best = self._find_best([candidate for candidate in self.scheduled if candidate.samples < before])
         self.trained = [candidate for candidate in self.trained if candidate.samples <= best.samples]
+
+        # A delivered model from the time of the harm needs a lead in validation, because a tie would favour it.
+        delivered = self.delivered
+        if delivered and delivered.samples >= before and self._measure_gain(delivered) <= self._measure_gain(best):
+            self.delivered = None
         return best
+
+    def _measure_gain(self, candidate: Candidate) -> float:
+        """Return a checkpoint's smoothed gain over the starting model. An abandoned one has no neighbours."""
+        line = self.trained if candidate in self.trained else [candidate]
+        return self._average(candidate, line).gain.mean
 
     def _find_best(self, candidates: Sequence[Candidate]) -> Candidate:
         """Return the leader if its gain is promising, and otherwise the starting model."""

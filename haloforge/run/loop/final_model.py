@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.statistics import Checkpoint, get_checkpoint
+from haloforge.run.folders.statistics import Checkpoint, get_checkpoint, is_selectable
 from haloforge.run.reports.model_card import make_portable
 
 FINAL_MODEL = "final_model"
@@ -37,7 +37,8 @@ def write_model_card(folder: RunFolder) -> None:
 def remove_unneeded_models(folder: RunFolder, control_of: RunFolder | None) -> None:
     """Delete the weights that are no longer needed. A run with a fixed number of cycles keeps each cycle's."""
     statistics = folder.statistics
-    candidates = [get_checkpoint(entry) for entry in statistics["checkpoints"] if not entry.get("is_removed")]
+    selectable = [entry for entry in statistics["checkpoints"] if is_selectable(entry)]
+    candidates = map(get_checkpoint, selectable)
     needed = {folder.locate(checkpoint) for checkpoint in (*candidates, (control_of or folder).raft_start)}
 
     for model in folder.path.glob("cycle_*_at_*/"):

@@ -164,6 +164,7 @@ class RaftRun:
         if self.training_prompts.are_scored:
             self.folder.statistics["run"]["criterion"] = REWARD
         rename_cycle_files(self.folder)
+        self.checkpoints.keep_delivered()
 
         # The page shows each task beside its answers.
         is_separate_set = self.validation not in self.held_out.values()

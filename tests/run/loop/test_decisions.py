@@ -66,6 +66,16 @@ def test_a_closing_checkpoint_can_be_delivered_but_does_not_steer():
     assert lineage.roll_back().checkpoint.cycle == 3
 
 
+def test_a_delivered_checkpoint_stays_selected_until_a_better_one_comes_and_is_never_gone_back_to():
+    lineage = grow(50, 60, 80, closing={2})
+    lineage.delivered = lineage.select()
+    assert lineage.roll_back().checkpoint.cycle == 1
+
+    for number, solved, selected in ((3, 65, 2), (4, 95, 4)):
+        lineage.add(Candidate(Checkpoint(number), number, (np.arange(100) < solved).astype(float)))
+        assert lineage.select().checkpoint.cycle == selected
+
+
 def test_few_checkpoints_keep_their_weights_however_many_there_are():
     lineage = grow(50, 60, 90, *[70] * 40)
     assert [candidate.samples for candidate in lineage.trained if candidate.has_weights] == [2, 41, 42]

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 
 import pytest
 
 from haloforge.config.deadline import TimeIsUp
 from haloforge.core.errors import RunStopped
-from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, validate_on
+from haloforge.run.folders.run import RunFolder
+from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, results, validate_on
 from tests.support.fakes import CutOff, FakeTrainer, prompt, read_adapter
 
 VALIDATION = [prompt(f"v{number}") for number in range(20)]
@@ -191,3 +193,57 @@ def test_the_rise_of_the_temperature_is_no_collapse_and_hides_no_later_one(tmp_p
 
     assert {row["decided"]["temperature"] for row in read_updates(tmp_path, 1)} == {None, 1.0}
     assert [rollback["update"] > 9 for rollback in statistics["rollbacks"]] == [True] * rollbacks
+
+
+def play_first_night(path, broken, **settings):
+    """End a command after update 5, between two validations. Only that update's weights solve the held-out tasks."""
+    run = make_night(path, broken, **settings)
+    validate_update = run.checkpoints.validate_update
+
+    async def end_in_time(cycle):
+        await validate_update(cycle)
+        if len(cycle.done) == 5:
+            raise TimeIsUp
+
+    run.checkpoints.validate_update = end_in_time
+    play(run)
+    assert run.folder.best == (1, 5)
+    return read_adapter(path / "final_model")
+
+
+def make_night(path, broken, peak=None, **settings):
+    """Update 6 breaks the model. The adapter `peak` solves all held-out tasks, and other healthy ones half of them."""
+    run = make(path, "wrong", broken=broken, **{"breaking": (6,), **settings})
+
+    def answer(request, served):
+        adapter = run.generator.adapter
+        is_peak = adapter == peak if peak else len(run.trainer.updates) == 5
+        is_hard = not request.for_training and int(request.prompt.id[1:]) % 2
+        return "bad" if is_hard and not is_peak else run.generator.write(request, served)
+
+    run.generator.answer = answer
+    return run
+
+
+@pytest.mark.parametrize("max_undos", [0, 3])
+def test_a_second_night_that_collapses_keeps_the_first_ones_model_and_trains_as_one_long_night(tmp_path, max_undos):
+    broken = set()
+    delivered = play_first_night(tmp_path / "two", broken, max_undos=max_undos)
+    for name in ("two", "two", "one"):
+        with suppress(RunStopped):
+            play(make_night(tmp_path / name, broken, delivered, max_undos=max_undos))
+
+    assert read_adapter(tmp_path / "two/final_model") == delivered != read_adapter(tmp_path / "one/final_model")
+    assert read_ending(tmp_path / "two").partition(": ")[2].startswith("100% of 4 held-out tasks")
+    for name in ("cycle_1_samples.jsonl", "cycle_1_kept.jsonl", "cycle_1_final/adapter_model.safetensors"):
+        assert results(tmp_path / "two").get(name) == results(tmp_path / "one").get(name)
+
+
+@pytest.mark.parametrize(("breaking", "selected"), [((6,), (1, 5)), ((5,), (1, 4))], ids=["healthy", "broken"])
+def test_without_validation_a_delivered_model_stays_unless_it_caused_the_collapse(tmp_path, breaking, selected):
+    broken = set()
+    settings = {"breaking": breaking, "validation": (), "max_undos": 0}
+    play_first_night(tmp_path, broken, **settings)
+    with pytest.raises(RunStopped):
+        play(make_night(tmp_path, broken, **settings))
+    assert RunFolder.read(tmp_path).best == selected

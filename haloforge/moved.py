@@ -55,6 +55,7 @@ MOVED = {
     "rendering": "model.rendering",
     "rollout": "run.rollout",
     "rollout.judging": "judge.judging",
+    "run.rollout.paired_gain": "stats.paired_gain",
     "sandbox": "judge.sandbox",
     "seeds": "engine.seeds",
     "source": "judge.answers",

@@ -27,7 +27,7 @@ from haloforge.run.loop.collapse import find_collapse
 from haloforge.run.loop.decisions import Candidate, Lineage, choose_interval, is_validation_due
 from haloforge.run.loop.references import MAX_CYCLES
 from haloforge.run.loop.update_planning import MAX_UPDATE_REFERENCES
-from haloforge.run.rollout.paired_gain import Scores, estimate_gain, number_groups
+from haloforge.stats.paired_gain import Scores, estimate_gain, number_groups
 
 
 @dataclass(frozen=True)

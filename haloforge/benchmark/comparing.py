@@ -12,8 +12,8 @@ import numpy as np
 
 from haloforge.benchmark.forms import QUESTION_BUILDERS
 from haloforge.benchmark.results import Result, get_families, has_rewards
-from haloforge.run.rollout.paired_gain import estimate_gain, make_scores, number_groups
-from haloforge.run.rollout.significance import CHANCE_LEVEL, mcnemar
+from haloforge.run.rollout.significance import mcnemar
+from haloforge.stats.paired_gain import CHANCE_LEVEL, estimate_gain, make_scores, number_groups
 
 BOOTSTRAP_DRAWS = 10_000
 MAX_IDS = 8

@@ -17,7 +17,7 @@ from haloforge.improve.harm import Choice
 from haloforge.model.metadata import read_json_object
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.report import describe_references
-from haloforge.run.rollout.significance import CHANCE_LEVEL
+from haloforge.stats.paired_gain import CHANCE_LEVEL
 
 NOTICEABLE_REGRESSION = 3
 """Warn if this many ordinary tasks are lost. On a few dozen tasks, a significance test would miss most regressions."""

@@ -16,7 +16,7 @@ from haloforge.run.folders.statistics import (
     has_reward_function,
 )
 from haloforge.run.reports.advice import FEW_HELD_OUT
-from haloforge.run.rollout.paired_gain import Groups, estimate_gain, make_scores, number_groups
+from haloforge.stats.paired_gain import Groups, estimate_gain, make_scores, number_groups
 
 BETTER = "Better"
 WORSE = "Worse"

@@ -27,7 +27,7 @@ from haloforge.run.folders.output import resolve_config
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import make_split
 from haloforge.run.reports import advice
-from haloforge.run.rollout.paired_gain import estimate_gain, number_groups
+from haloforge.stats.paired_gain import estimate_gain, number_groups
 from tests.support.fake_runs import read_ending
 from tests.support.page_runs import play_run
 

@@ -31,8 +31,8 @@ from haloforge.run.loop.decisions import Candidate, Lineage, choose_interval, is
 from haloforge.run.loop.final_model import link_final_model, remove_unneeded_models
 from haloforge.run.loop.resuming import find_average
 from haloforge.run.loop.training_prompts import parse_prompt_id
-from haloforge.run.rollout.paired_gain import Scores, estimate_gain, make_scores, number_groups
 from haloforge.run.rollout.verified import compute_score
+from haloforge.stats.paired_gain import Scores, estimate_gain, make_scores, number_groups
 
 log = logging.getLogger("haloforge")
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import numpy as np
 
 from haloforge.run.folders.statistics import Checkpoint
-from haloforge.run.rollout.paired_gain import Gain, Groups, Scores, estimate_gain
+from haloforge.stats.paired_gain import Gain, Groups, Scores, estimate_gain
 
 SAMPLES_PER_ANSWER = 8
 """Between two validations the run trains on this many samples for each validation answer."""

@@ -5,8 +5,6 @@ from __future__ import annotations
 import math
 
 Z_95 = 1.96
-CHANCE_LEVEL = 0.05
-"""A difference with a p-value below this counts as real."""
 
 
 def compute_wilson_interval(share: float, count: int) -> tuple[float, float]:

@@ -1,6 +1,6 @@
-"""The one way in which a run compares two models: their paired gain on the same tasks, with its standard error.
+"""The one test by which two models are compared: their paired gain on the same tasks, with its standard error.
 
-A run asks three questions of it, each with a threshold on `Gain.z`:
+Three questions are asked of it, each with its own threshold:
 
     is a checkpoint worth selecting?        `is_promising`, on validation tasks: lenient
     has the model regressed?                `is_regression`, on validation tasks: strict
@@ -17,13 +17,13 @@ from statistics import NormalDist
 import numpy as np
 from numpy.typing import NDArray
 
-from haloforge.run.rollout.significance import CHANCE_LEVEL
-
 Scores = NDArray[np.float64]
 """A model's score on each task. It may be any number; NaN stands for an answer without a verdict."""
 Groups = NDArray[np.intp]
 """The number of each task's group. Tasks of one group are won and lost together, so they count as one observation."""
 
+CHANCE_LEVEL = 0.05
+"""A difference with a p-value below this counts as real."""
 PROMISING_Z = 1 / 3
 """Discarding a gain is as bad as selecting a regression, so a small lead is enough."""
 FALSE_ALARM_RATE = 0.02

@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from haloforge.run.rollout.paired_gain import Gain, estimate_gain, number_groups
 from haloforge.run.rollout.significance import mcnemar
+from haloforge.stats.paired_gain import Gain, estimate_gain, number_groups
 
 
 def estimate(changes, groups=None):

@@ -126,7 +126,7 @@ def given(monkeypatch):
 
         pool.verify = verify
         folder.statistics["run"]["base"] = prepared.start.base_dir
-        raft_setup._record_identity(folder, config, prepared, {})
+        raft_setup._record_identity(folder, prepared.identity(config), config, prepared, {})
         listeners = ListenerGroup(ProgressFile(folder.path), *tracking.start_trackers(config, folder.path))
         with closing_progress(listeners):
             ports = (FakeGenerator(), pool, FakeTrainer())

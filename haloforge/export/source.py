@@ -28,6 +28,7 @@ from haloforge.run.folders.statistics import get_split
 from haloforge.run.reports.status import read_status
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.rows import RolloutRows
+from haloforge.run.verifier_settings import digest_own_reward, has_reward_changed
 
 log = logging.getLogger("haloforge")
 
@@ -105,18 +106,24 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
         return source
 
     # The config's relative paths refer to the folder in which the run was started.
+    identity = run.statistics["run"].get("identity") or {}
     launch_folder = Path(read_status(folder, count_rows=False).launch.folder)
     try:
         with chdir(launch_folder if launch_folder.is_dir() else "."):
-            _, own_tasks, named_sets = read_all_tasks(config, run.statistics["run"].get("identity") or {})
+            _, own_tasks, named_sets = read_all_tasks(config, identity)
+            has_new_reward = has_reward_changed(identity, digest_own_reward(config))
     except BadInput as e:
         raise BadInput(f"{e}. The run's tasks measure the export: name others with --prompts, or add --no-check") from e
     held_out = add_test_set(get_split(run.statistics), own_tasks, named_sets)
     if not held_out:
         return source
 
-    # Keep only the tasks that the selected checkpoint answered, so that both rates cover the same tasks.
     tasks = _take_first(next(iter(held_out.values())), max_tasks)
+    if has_new_reward:
+        log.warning("the reward has changed since the run, so the export is not compared with the run's scores")
+        return replace(source, tasks=tasks)
+
+    # Keep only the tasks that the selected checkpoint answered, so that both rates cover the same tasks.
     verified = [answer for answer in _greedy_answers(run) if answer.sample.prompt_id in tasks]
     answered_ids = {answer.sample.prompt_id for answer in verified}
     tasks = {id_: task for id_, task in tasks.items() if id_ in answered_ids}

@@ -105,10 +105,10 @@ def run_job(
         exit_stack.callback(lambda: pinned.write(f"ended, see the last lines · {format_rates(folder)}"))
         log.info("run folder: %s", folder.path)
         log.info("live page: %s", format_command("haloforge", "ui", folder.path))
-        _require_same_run(folder, config, prepared)
+        has_new_reward = _compare_identities(folder, config, prepared)
 
         num_cycles = count_cycles(folder, config, deadline, prepared.control_of)
-        if forecast_s is not None or not is_finished(folder, config, num_cycles):
+        if forecast_s is not None or has_new_reward or not is_finished(folder, config, num_cycles):
             sheet.carry_over(folder.statistics["run"].get("seconds", {}))
             run_with_restarts(attempt, folder.path)
             folder.save_seconds(sheet)
@@ -129,10 +129,12 @@ def _show_result(folder: RunFolder, control_of: Path | None) -> None:
 
 def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
     """Check everything but the cluster, and print the inputs, the settings that are not defaults, and a prompt."""
+    from haloforge.run.loop.changed_reward import CHANGE_NOTICE
+
     config, prepared, folder = _check_inputs(resolved, fresh)
     folder.require_place()
-    if not fresh and prepared.start.has_weights:
-        _require_same_run(folder, config, prepared)
+    if not fresh and prepared.start.has_weights and _compare_identities(folder, config, prepared):
+        log.warning("in the real run: %s", CHANGE_NOTICE)
 
     cycles_done = sum(1 for entry in folder.statistics["cycles"] if entry["cycle"] and entry.get("complete"))
     cycles = config.raft.num_cycles or f"{config.cycles_without_deadline}, or until a deadline"
@@ -198,9 +200,24 @@ def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[Ra
     return config, prepared, folder
 
 
-def _require_same_run(folder: RunFolder, config: RaftConfig, prepared: PreparedRun) -> None:
-    """Raise BadInput, with the differing settings, if the folder holds another run."""
+def _compare_identities(folder: RunFolder, config: RaftConfig, prepared: PreparedRun) -> bool:
+    """Return whether the code of the stored run's reward has changed.
+
+    Raises:
+        BadInput: anything else has, so the folder holds another run. The message lists the differences.
+    """
+    from haloforge.judge.verifiers.reward_digest import is_same_python_object
+    from haloforge.run.verifier_settings import has_reward_changed
+
     stored_identity = folder.statistics["run"].get("identity")
-    if stored_identity is not None:
-        prepared.start.renew_digest(stored_identity)
-        folder.require_same(schema.fill_defaults(stored_identity), prepared.identity(config))
+    if stored_identity is None:
+        return False
+
+    prepared.start.renew_digest(stored_identity)
+    identity = prepared.identity(config)
+    reward_digest = identity.get("reward_digest")
+    before = schema.fill_defaults(stored_identity) | {"reward_digest": reward_digest}
+    if is_same_python_object(before["verifier"]["type"], config.verifier.type):  # its name changes with its code
+        before["verifier"] = before["verifier"] | {"type": config.verifier.type}
+    folder.require_same(before, identity)
+    return has_reward_changed(stored_identity, reward_digest)

@@ -25,6 +25,7 @@ from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import RunFolder
+from haloforge.run.loop.changed_reward import store_identity
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.stopping import count_cycles
 from haloforge.run.loop.update_planning import decide_update_size
@@ -103,10 +104,11 @@ async def set_up_run(
         if deadline and not (config.raft.update_size or config.raft.prompts_per_cycle):
             log.warning("here a cycle is one update, which the deadline cannot end: raft.prompts_per_cycle shortens it")
 
-        # Start the actors.
+        # Start the actors. They get the reward's code first, and the user may edit it while the engine loads.
+        identity = prepared.identity(config)
         with progress.during(Stage("start engine, trainer and verifiers")):
             actors = await stack.enter_async_context(start_actors(cluster, start, plan))
-        _record_identity(folder, config, prepared, plan.nodes)
+        _record_identity(folder, identity, config, prepared, plan.nodes)
         # a live view, so machines that join later appear too
         progress_file.facts["machines"] = actors.verifier.fingerprints.keys()
         status_by_actor = {engine.name: engine.status for engine in actors.generator.engines}
@@ -139,12 +141,13 @@ async def set_up_run(
         sheet.book_remainder("stop")
 
 
-def _record_identity(folder: RunFolder, config: RaftConfig, prepared: PreparedRun, nodes: dict[str, Any]) -> None:
+def _record_identity(
+    folder: RunFolder, identity: dict[str, Any], config: RaftConfig, prepared: PreparedRun, nodes: dict[str, Any]
+) -> None:
     """Store the run's identity and settings. Call it after the actors start, so that no refused setting is stored."""
-    folder.statistics["run"] |= {"identity": prepared.identity(config), "name": folder.path.name}
-    folder.statistics["run"]["split"] = prepared.split
+    folder.statistics["run"] |= {"name": folder.path.name, "split": prepared.split}
     if prepared.left_out:
         folder.statistics["run"]["left_out"] = prepared.left_out
     folder.write_config(config.model_dump(mode="json"))
     folder.write_json("versions.json", {**collect_versions(), "nodes": nodes})
-    folder.save()
+    store_identity(folder, identity)

@@ -24,8 +24,9 @@ from haloforge.run.folders.statistics import (
     get_checkpoint,
     get_split,
     has_reward_function,
+    is_scoring_again,
 )
-from haloforge.run.reports.report import describe_references
+from haloforge.run.reports.report import describe_references, describe_reward_changes
 
 
 def summarise_run(statistics: Statistics, config: dict[str, Any], samples: SampleIndex) -> dict[str, Any]:
@@ -76,6 +77,8 @@ def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | 
     start = next((entry for entry in statistics["cycles"] if entry.get("complete")), None)
     if start is None:
         return Finding(TOO_EARLY, "nothing has been measured yet.")
+    if is_scoring_again(statistics):
+        return Finding(TOO_EARLY, "the reward has changed, and the held-out answers are not all scored again yet.")
     if statistics["best_cycle"] == 0:
         return Finding(NO_GAIN, f"final_model is the starting model. {_describe_validation(statistics)}".strip())
     if not start.get("eval"):
@@ -161,6 +164,9 @@ def _list_notes(statistics: Statistics) -> Iterator[str]:
     trained_on_references = any("references" in entry for entry in statistics["cycles"])
     if trained_on_references and statistics["best_cycle"] is not None:
         yield f"{describe_references(statistics).capitalize()}."
+
+    for change in describe_reward_changes(statistics):
+        yield f"{change.capitalize()}."
 
     if list_criteria(statistics) - {"passed", REWARD}:
         yield "A task without tests counts as solved when its program compiles."

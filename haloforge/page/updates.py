@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from haloforge.page.findings import TOO_EARLY, Finding, Side, compare_sides
+from haloforge.page.findings import NOT_MEASURED, TOO_EARLY, Finding, Side, compare_sides
 from haloforge.page.watched import WatchedRun
-from haloforge.run.reports.report import choose_comparable
+from haloforge.run.reports.report import choose_comparable, have_different_rewards
 
 FIRST_SAMPLES = 1000
 MAX_SAMPLES_PER_UPDATE = 20_000
@@ -74,6 +74,9 @@ def _compare_with_each(run: WatchedRun, runs: Sequence[WatchedRun]) -> list[dict
 
 
 def _compare_runs(other: WatchedRun, run: WatchedRun) -> Finding:
+    if have_different_rewards(other.statistics, run.statistics):
+        return Finding(NOT_MEASURED, "the two runs have different rewards, so their scores cannot be compared.")
+
     other_checkpoint, run_checkpoint, moment = choose_comparable(other.statistics, run.statistics)
     if not (other_checkpoint.cycle or run_checkpoint.cycle):
         return Finding(TOO_EARLY, "no trained cycle is evaluated in both runs.")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from haloforge.config import RaftConfig, VerifierBlock
@@ -9,6 +10,7 @@ from haloforge.core.errors import BadInput
 from haloforge.judge.verdicts import Fingerprints
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verifiers.custom import names_users_own
+from haloforge.judge.verifiers.reward_digest import digest_reward, read_named_digest
 
 
 def build_verifier_arguments(config: RaftConfig) -> dict[str, Any]:
@@ -33,6 +35,18 @@ def build_verifier_arguments(config: RaftConfig) -> dict[str, Any]:
             raise BadInput(f"verifier.stages and verifier.weights need type: chain, but verifier.type is {block.type}")
         return {**arguments, **block.args}
     return {**arguments, "stages": block.stages, "weights": block.weights, **block.args}
+
+
+def digest_own_reward(config: RaftConfig) -> str | None:
+    """Hash the code of the user's own reward or verifier. None: the verifier is built in."""
+    return digest_reward(config.verifier.type, build_verifier_arguments(config))
+
+
+def has_reward_changed(stored_identity: Mapping[str, Any], digest: str | None) -> bool:
+    """Whether stored scores are known to come from other reward code. Earlier releases stored no digest."""
+    stored_kind = stored_identity.get("verifier", {}).get("type", "")
+    stored_digest = stored_identity.get("reward_digest") or read_named_digest(stored_kind)
+    return stored_digest not in (None, digest)
 
 
 def open_run_cache(config: RaftConfig, machines: Fingerprints) -> VerdictCache:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
+from dataclasses import replace
 from pathlib import Path
 
 from haloforge.config import RaftConfig
 from haloforge.core.errors import find_first_error
 from haloforge.core.launch import Launch
+from haloforge.core.records import REWARD_KIND
 from haloforge.jobs.ending import format_ending
 from haloforge.progress.listeners import ProgressFile, closing_progress
 from haloforge.run.folders.run import RunFolder
@@ -128,6 +130,24 @@ def make_small(path, generator=None, verifier=None, trainer=None, overlaps=False
     )
     made.overlaps = overlaps
     return made
+
+
+def make_tasks(name, count):
+    return {f"{name}{n}": replace(prompt(f"{name}{n}"), tests_kind=REWARD_KIND) for n in range(count)}
+
+
+def learn(request, served):
+    """The untrained model is good in a third of its training samples, and a trained one on all other tasks."""
+    return "good" if (request.seed % 3 == 0 if request.for_training else served) else "bad"
+
+
+def make_scored(path, generator=None, verifier=None, trainer=None, **raft):
+    """A run whose samples a reward function scores."""
+    run = make_small(
+        path, generator or Following(learn), verifier, trainer, held_out={"test": make_tasks("t", 12)}, **raft
+    )
+    run.prompts = make_tasks("p", 9)
+    return validate_on(run, make_tasks("v", 8).values())
 
 
 def read_updates(path, cycle):

@@ -40,7 +40,7 @@ from haloforge.run.folders.statistics import Split, make_split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 from haloforge.run.objectives import find_objective
 from haloforge.run.reports.tracking import require_trackers
-from haloforge.run.verifier_settings import build_verifier_arguments
+from haloforge.run.verifier_settings import build_verifier_arguments, digest_own_reward, has_reward_changed
 from haloforge.trainer.targets import check_lora_settings
 
 log = logging.getLogger("haloforge")
@@ -111,8 +111,15 @@ class PreparedRun:
         return replace(self, prompts=change(self.prompts), held_out=held_out)
 
     def identity(self, config: RaftConfig) -> dict[str, Any]:
-        """What must stay the same on a resume: settings, and digests of the prompts and the starting model."""
-        return {**select_identity(config), "prompts_digest": self.prompts_digest, "start_digest": self.start.digest}
+        """The settings, and digests of the prompts, the starting model and the user's own reward.
+
+        All of it must stay the same on a resume, except the reward's code.
+        """
+        digests = {"prompts_digest": self.prompts_digest, "start_digest": self.start.digest}
+        reward_digest = digest_own_reward(config)
+        if reward_digest:
+            digests["reward_digest"] = reward_digest
+        return select_identity(config) | digests
 
     def matches_stored_prompts(self, stored_identity: Mapping[str, Any]) -> bool:
         """Whether the run was started with exactly these prompts. If so, it keeps them despite any newer filter."""
@@ -139,7 +146,7 @@ def check_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = No
     prepared = prepare_run(config, stored_identity)
     assert prepared.first_prompt is not None
     require_raft_memory(config, prepared.start.base_dir, prepared.first_prompt)
-    if not stored_identity:
+    if not stored_identity or has_reward_changed(stored_identity, digest_own_reward(config)):
         try_own_verifier(config, next(iter(prepared.training.values())))
     return set_form(config, prepared.project_form), prepared
 

@@ -61,12 +61,16 @@ def is_custom(named: str) -> bool:
 
 def names_users_own(kind: str, arguments: Mapping[str, Any]) -> bool:
     """Whether these settings name a user's class, as the verifier or as a stage of a chain. Nothing is imported."""
-    if kind != "chain":
-        return is_custom(kind)
+    return bool(list_custom_names(kind, arguments))
+
+
+def list_custom_names(kind: str, arguments: Mapping[str, Any]) -> list[str]:
+    """List the user's classes and functions that these settings name, as the verifier or as stages."""
+    names = [kind] if is_custom(kind) else []
     for stage in arguments.get("stages") or ():
-        if isinstance(stage, Mapping) and names_users_own(_name_stage(stage), stage.get("args") or {}):
-            return True
-    return False
+        if isinstance(stage, Mapping):
+            names += list_custom_names(_name_stage(stage), stage.get("args") or {})
+    return names
 
 
 def _name_stage(stage: Mapping[str, Any]) -> str:
@@ -80,7 +84,7 @@ def find_class(named: str) -> type[Verifier]:
         BadInput: there is none, or it is no verifier.
         MissingTool: something that it imports is absent on this node.
     """
-    place, name = _split_name(named)
+    place, name = split_name(named)
     try:
         with redirect_stdout(sys.stderr):  # standard output may be for verdicts
             module = _import_module(place)
@@ -112,7 +116,8 @@ def find_class(named: str) -> type[Verifier]:
     return definition
 
 
-def _split_name(named: str) -> tuple[str, str]:
+def split_name(named: str) -> tuple[str, str]:
+    """Return the module or file, and the name in it."""
     place, _, name = named.rpartition(":" if ":" in named else ".")
     if not place or not name.isidentifier():
         raise BadInput(f"verifier.class is {named!r}; expected package.module:name or file.py:name")
@@ -179,17 +184,15 @@ def collect_code(kind: str, arguments: Mapping[str, Any]) -> dict[str, CustomCod
         BadInput: the code is larger than MAX_CODE_BYTES.
     """
     code_by_place: dict[str, CustomCode] = {}
-    if is_custom(kind):
-        place = _split_name(kind)[0]
-        if code := _read_code(place):
+    for name in list_custom_names(kind, arguments):
+        place, _ = split_name(name)
+        code = read_code(place)
+        if code:
             code_by_place[place] = code
-    for stage in arguments.get("stages") or ():
-        if isinstance(stage, Mapping):
-            code_by_place |= collect_code(_name_stage(stage), stage.get("args") or {})
     return code_by_place
 
 
-def _read_code(place: str) -> CustomCode | None:
+def read_code(place: str) -> CustomCode | None:
     """Read a module and its local imports. Return None if it is installed, since every node must then have it."""
     if place.endswith(".py"):
         file = _find_file(place)
@@ -221,10 +224,14 @@ def _read_code(place: str) -> CustomCode | None:
                 f"verifier.class: {place} and what it imports from {root} are more than {MAX_CODE_BYTES >> 20} MiB; "
                 "put the class into a folder of its own, or install it on every node"
             )
-        for imported in _list_imports(files[name]):
+        for imported in list_imports(files[name]):
             if imported not in _OURS:
                 pending += [*_list_python_files(root / f"{imported}.py"), *_list_python_files(root / imported)]
     return CustomCode(place, files)
+
+
+def is_installed(file: Path) -> bool:
+    return not {"site-packages", "dist-packages"}.isdisjoint(file.parts)
 
 
 def _list_python_files(path: Path) -> Iterator[Path]:
@@ -234,7 +241,7 @@ def _list_python_files(path: Path) -> Iterator[Path]:
         yield path
 
 
-def _list_imports(source: bytes) -> Iterator[str]:
+def list_imports(source: bytes) -> Iterator[str]:
     """Yield the top-level names of the modules that a file imports."""
     try:
         tree = ast.parse(source)

@@ -22,7 +22,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.judge.verifiers.base import Verifier
-from haloforge.judge.verifiers.custom import MAX_CODE_BYTES
+from haloforge.judge.verifiers.custom import MAX_CODE_BYTES, is_installed
 from haloforge.judge.verifiers.functions import make_verifier_class
 from haloforge.judge.verifiers.reward_contracts import name_function
 
@@ -175,10 +175,9 @@ def _list_own_modules(verifier: Any) -> list[ModuleType]:
             continue
         if module.__name__.partition(".")[0] == "haloforge":
             continue
-        is_installed = {"site-packages", "dist-packages"} & {*Path(file).parts}
         is_standard = name.partition(".")[0] in sys.stdlib_module_names
         is_alias = name != module.__name__
-        if is_installed or is_standard or is_alias:
+        if is_installed(Path(file)) or is_standard or is_alias:
             continue
         if roots.intersection(Path(file).parents):
             local_modules.append(module)

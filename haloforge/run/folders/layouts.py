@@ -14,6 +14,7 @@ from pathlib import Path
 from haloforge.core.ownership import has_content, is_json_with
 
 LOCK_FILE = ".lock"
+EARLIER_REWARDS_FOLDER = "earlier_rewards"
 _LOCK_TEXT = re.compile(rb"pid \d+ on \S+")
 _TEMPORARY_NAME_PATTERNS = ("{}.part", ".{}.part", ".{}.old", ".{}.link", ".{}.spare", "..{}.spare.part")
 """Patterns for the temporary and backup names of an entry, used while it is written or replaced."""
@@ -70,6 +71,7 @@ RAFT = Layout(
     names=(
         *_TRAINING_NAMES,
         "cycle_[0-9]*",
+        EARLIER_REWARDS_FOLDER,
         "forecast.json",
         "progress.json",
         "task_excerpts.jsonl",

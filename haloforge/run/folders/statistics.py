@@ -208,6 +208,13 @@ class Rollback(TypedDict):
     to_update: int | None
 
 
+class RewardChange(TypedDict):
+    """One entry of `run.reward_changes` in raft_statistics.json: the first update that an edited reward scored."""
+
+    cycle: int
+    update: int
+
+
 class Split(TypedDict):
     """`run.split` in raft_statistics.json: which tasks of the run's file are not trained on, by id."""
 
@@ -246,6 +253,8 @@ class UpdateEntry(TypedDict):
     """The answers that the engine ended, kept or not, by the reasons that `left_out` has for them."""
     reward_figures: NotRequired[dict[str, float]]
     """`reward`, the mean over the samples, and `equal_reward_share`, of the prompts whose rewards are all equal."""
+    reward_changes: NotRequired[int]
+    """How often the user had changed the reward before this update; absent if never."""
     undone: NotRequired[str]
     """Why the run rolled back here instead of training. The update's adapter is then a copy of the best checkpoint."""
     observed: NotRequired[dict[str, int]]
@@ -268,6 +277,8 @@ class Statistics(TypedDict):
     num_cycles       what the latest command trained up to; None: its deadline
     bare_references  whether references are trained on without a fence
     criterion        REWARD, if a reward function scores the samples
+    reward_changes   where the user's own reward was edited
+    to_score_again   present until the held-out answers have an edited reward's scores: the models that were tested
     best_update      the update of `final_model`, if that is from within its cycle
     is_open          whether it has trained since it last tested its selected model
     is_caught_up     whether a control has stopped within a cycle, where its real run did
@@ -328,6 +339,15 @@ def get_whole_figures(entry: HeldOutFigures) -> dict[str, Evaluation]:
 
 def has_reward_function(statistics: Statistics) -> bool:
     return bool(statistics["run"].get("criterion") == REWARD)
+
+
+def list_reward_changes(statistics: Statistics) -> list[RewardChange]:
+    return list(statistics["run"].get("reward_changes", []))
+
+
+def is_scoring_again(statistics: Statistics) -> bool:
+    """Whether the reward has changed, and some held-out answers still lack its scores."""
+    return "to_score_again" in statistics["run"]
 
 
 def get_split(statistics: Statistics) -> Split:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Literal
@@ -16,6 +16,8 @@ from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.rollout.rows import RolloutRows
 from haloforge.run.rollout.sampling import RolloutRunner
+
+StageName = Literal["validate", "evaluate"]
 
 
 @dataclass(frozen=True)
@@ -40,7 +42,7 @@ class Answering:
 
     async def answer(
         self,
-        name: Literal["validate", "evaluate"],
+        name: StageName,
         checkpoint: Checkpoint,
         requests: Sequence[SampleRequest],
         files: Sequence[RowFile],
@@ -60,6 +62,24 @@ class Answering:
                     rollout = await runner.run_stage(stage, self.monitor.progress, requests, tasks, files)
         except TimeIsUp:
             return _keep_finished_beginning(requests, files)
+        return rollout.verified
+
+    async def score_stored(
+        self, name: StageName, checkpoint: Checkpoint, tasks: Mapping[str, Task], files: Sequence[RowFile]
+    ) -> list[VerifiedSample]:
+        """Verify a checkpoint's stored answers to these tasks. Its weights are not needed. Raises TimeIsUp."""
+        samples = [sample for sample in RolloutRows(*files).samples.values() if sample.prompt_id in tasks]
+        samples.sort(key=lambda sample: (sample.prompt_id, sample.index))
+        requests = [
+            replace(self.make_greedy_request(tasks[sample.prompt_id], checkpoint.cycle), id=sample.id)
+            for sample in samples
+        ]
+        stage = self.monitor.make_stage(name, checkpoint.cycle, total=len(requests))
+
+        # The runner finds a sample for each request, so it generates nothing.
+        async with keep_deadline(self.deadline):
+            with self.monitor.sheet.spend("evaluate"):
+                rollout = await self.runner.run_stage(stage, self.monitor.progress, requests, tasks, files)
         return rollout.verified
 
 

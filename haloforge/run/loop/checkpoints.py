@@ -28,7 +28,7 @@ from haloforge.run.folders.statistics import (
 from haloforge.run.loop.answering import Answering
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.decisions import Candidate, Lineage, choose_interval, is_validation_due
-from haloforge.run.loop.final_model import link_final_model, remove_unneeded_models
+from haloforge.run.loop.final_model import link_final_model, remove_unneeded_models, write_model_card
 from haloforge.run.loop.resuming import find_average
 from haloforge.run.loop.training_prompts import parse_prompt_id
 from haloforge.run.rollout.verified import compute_score
@@ -188,21 +188,49 @@ class Checkpoints:
         self._entries.append(entry)
         lineage.add(Candidate(get_checkpoint(entry), entry["samples"], scores, is_closing=not is_due))
 
-        if "validation" in entry:
-            gain = estimate_gain(scores, lineage.start.scores, lineage.groups)
-            entry |= {"gain": gain.mean, "error": gain.error}
-
-        regression = lineage.find_regression(look=len(self._list_validated_counts())) if is_due else None
-        if regression:
-            is_reward = has_reward_function(self.folder.statistics)
-            distance = f"{-regression.mean:.3g}" if is_reward else f"{-100 * regression.mean:.0f} points"
-            entry["clear_loss"] = f"validation is {distance} below the best checkpoint"
+        self._record_gain(entry, scores)
+        if is_due:
+            self._record_regression(entry)
 
         self.store()
         self.folder.save_seconds(self.answering.monitor.sheet)
         log.info("best checkpoint so far: the model %s", self.folder.best.moment)
 
+    def _record_gain(self, entry: CheckpointEntry, scores: Scores) -> None:
+        if "validation" in entry:
+            gain = estimate_gain(scores, self._lineage.start.scores, self._lineage.groups)
+            entry |= {"gain": gain.mean, "error": gain.error}
+
+    def _record_regression(self, newest: CheckpointEntry) -> None:
+        regression = self._lineage.find_regression(look=len(self._list_validated_counts()))
+        if regression:
+            is_reward = has_reward_function(self.folder.statistics)
+            distance = f"{-regression.mean:.3g}" if is_reward else f"{-100 * regression.mean:.0f} points"
+            newest["clear_loss"] = f"validation is {distance} below the best checkpoint"
+
     # ── scores ──────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def score_again(self) -> None:
+        """Score every checkpoint's stored answers with a changed reward, and select anew. Raises TimeIsUp."""
+        for entry in self._entries:
+            checkpoint = get_checkpoint(entry)
+            if self.tasks:
+                await self.answering.score_stored(
+                    "validate", checkpoint, self.tasks, self.folder.validation_rows(checkpoint)
+                )
+            self._record_mean(entry, self._read_scores(checkpoint))
+            # A run with a fixed number of cycles still has weights that the earlier reward had ruled out.
+            if not entry.get("is_abandoned") and self.folder.locate(checkpoint).exists():
+                entry.pop("is_removed", None)
+
+        for entry in self._entries[1:]:
+            self._record_gain(entry, self._read_scores(get_checkpoint(entry)))
+        scheduled_entries = [entry for entry in self._entries[1:] if not entry.get("is_closing")]
+        if scheduled_entries and not scheduled_entries[-1].get("is_abandoned"):
+            self._record_regression(scheduled_entries[-1])
+
+        self.store()
+        write_model_card(self.folder)
 
     async def _score(self, entry: CheckpointEntry) -> Scores:
         """Run the checkpoint on the validation tasks, and store its mean score in `entry`.
@@ -225,12 +253,16 @@ class Checkpoints:
         entry["seconds"] = {"validate": time.monotonic() - start_time}
 
         scores = self._read_scores(checkpoint)
+        self._record_mean(entry, scores)
+        return scores
+
+    def _record_mean(self, entry: CheckpointEntry, scores: Scores) -> None:
+        checkpoint = get_checkpoint(entry)
         if not np.isnan(scores).all():
             entry["validation"] = float(np.nanmean(scores))
             log.info("validation %s: greedy %.3f", checkpoint.moment, entry["validation"])
             if not checkpoint.update:
                 self.folder.cycle(checkpoint.cycle)["validation"] = entry["validation"]
-        return scores
 
     def _read_scores(self, checkpoint: Checkpoint) -> Scores:
         """Read the score of each validation task's greedy answer."""

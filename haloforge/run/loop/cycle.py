@@ -33,7 +33,7 @@ from haloforge.run.folders.run import (
     make_verdict_row,
     parse_sample_row,
 )
-from haloforge.run.folders.statistics import REWARD, StageSeconds, UpdateEntry
+from haloforge.run.folders.statistics import REWARD, StageSeconds, UpdateEntry, list_reward_changes
 from haloforge.run.loop.diagnostics import warn_of_empty_updates, warn_of_unfinished_answers
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.partial_rollouts import PartialRollouts
@@ -225,7 +225,7 @@ class Cycle:
         unfinished = count_unfinished(rollout.verified, self._prompts)
         mark_overlong(unfinished, update)
 
-        return {
+        entry: UpdateEntry = {
             "update": update.number,
             "prompts": update.counts,
             "openings": update.prefills,
@@ -242,6 +242,10 @@ class Cycle:
             "observed": observe_answers(rollout.verified, new_samples, self._prompts) if should_observe else {},
             "decided": {name: getattr(update, name) for name in DECIDED},
         }
+        reward_changes = list_reward_changes(self._folder.statistics)
+        if reward_changes:
+            entry["reward_changes"] = len(reward_changes)
+        return entry
 
     def _summarise_rewards(self, rollout: Rollout) -> dict[str, float]:
         by_prompt = list_rewards(rollout.verified, self._prompts, self._config.raft)

@@ -77,6 +77,14 @@ class Evaluator:
             await self._measure(self.folder.best)
         self.folder.statistics["run"].pop("is_open", None)
 
+    async def score_again(self) -> None:
+        """Measure the models that an earlier reward had measured, from their stored answers. Raises TimeIsUp."""
+        for cycle, update in self.folder.statistics["run"]["to_score_again"]:
+            checkpoint = Checkpoint(cycle, update)
+            files = self.folder.evaluation_rows(checkpoint)
+            verified = await self.answering.score_stored("evaluate", checkpoint, self.collect_held_out(), files)
+            self._record_figures(checkpoint, verified)
+
     @property
     def expected_seconds(self) -> float:
         """The expected duration of an evaluation, estimated from the latest one."""
@@ -147,15 +155,19 @@ class Evaluator:
 
         entry.setdefault("seconds", {})["evaluate"] = time.monotonic() - start_time
         entry.pop("eval_unfinished", None)
-        entry["eval"] = {name: _summarise(verified, members) for name, members in self.held_out.items()}
-        rates = "; ".join(f"{name} {_format_rates(figures)}" for name, figures in entry["eval"].items())
-        log.info("held-out prompts %s: %s", checkpoint.moment, rates)
+        self._record_figures(checkpoint, verified)
 
         if len(verified) < len(requests):
             self._record_unfinished(entry)
             raise TimeIsUp
         if checkpoint == self.folder.best:
             write_model_card(self.folder)
+
+    def _record_figures(self, checkpoint: Checkpoint, verified: Sequence[VerifiedSample]) -> None:
+        entry = find_test_figures(self.folder.statistics, checkpoint)
+        entry["eval"] = {name: _summarise(verified, members) for name, members in self.held_out.items()}
+        rates = "; ".join(f"{name} {_format_rates(figures)}" for name, figures in entry["eval"].items())
+        log.info("held-out prompts %s: %s", checkpoint.moment, rates)
 
     def _record_unfinished(self, entry: HeldOutFigures) -> None:
         total = len(self.collect_held_out())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from haloforge.config.deadline import TimeIsUp
-from haloforge.run.folders.statistics import Statistics
+from haloforge.run.folders.statistics import Statistics, is_scoring_again
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.diagnostics import warn_of_trouble
 from haloforge.run.loop.resuming import is_cycle_trained
@@ -25,6 +25,7 @@ async def run_raft(run: RaftRun) -> Statistics:
     await run.resume()
 
     with suppress(TimeIsUp):  # the next command finishes an evaluation that the deadline interrupts
+        await score_again(run)
         await run.checkpoints.validate_start()
         await run.evaluator.complete_cycle(0)
 
@@ -40,6 +41,15 @@ async def run_raft(run: RaftRun) -> Statistics:
     await run.close()
     stop_if_nothing_kept(run.folder, run.config)
     return run.folder.statistics
+
+
+async def score_again(run: RaftRun) -> None:
+    """If the user has changed the reward, give the stored held-out answers its scores, and select by those."""
+    if is_scoring_again(run.folder.statistics):
+        await run.evaluator.score_again()
+        await run.checkpoints.score_again()
+        del run.folder.statistics["run"]["to_score_again"]
+        run.folder.save()
 
 
 async def train_cycles(run: RaftRun) -> Cycle | None:

@@ -75,7 +75,7 @@ class RollbackGuard:
         return rollback
 
     def _list_comparable_updates(self, cycle: Cycle, newest: UpdateEntry) -> list[UpdateEntry]:
-        """List the updates since the last rollback that used the same sampling settings as the newest."""
+        """List the updates since the last rollback that used the same sampling settings and reward as the newest."""
         earlier = cycle.policy.history if self.config.cycles_sample_alike else cycle.done
         updates = list(takewhile(lambda update: "undone" not in update, reversed(earlier)))[::-1]
         if len(updates) < len(earlier):
@@ -83,6 +83,7 @@ class RollbackGuard:
 
         # The run raises the temperature by itself, which lowers the rewards of an unchanged model.
         updates = [update for update in updates if _get_temperature(update) == _get_temperature(newest)]
+        updates = [update for update in updates if update.get("reward_changes") == newest.get("reward_changes")]
         return [update for update in updates if update.get("rewards")]  # earlier releases stored none
 
     def _describe(self, collapse: Collapse) -> str:

@@ -14,6 +14,7 @@ from haloforge.run.folders.statistics import (
     get_whole_figures,
     has_reward_function,
     is_dropped,
+    list_reward_changes,
 )
 from haloforge.run.reports import skip_reasons
 from haloforge.run.reports.tables import (
@@ -73,6 +74,7 @@ def list_notes(statistics: Statistics) -> list[str]:
         missing = entry.get("eval_unfinished")
         if missing is not None:
             lines.append(f"cycle {entry['cycle']}'s figures lack {missing} held-out prompts, because the deadline came")
+    lines += describe_reward_changes(statistics)
     if has_validated_within_cycle(statistics):
         lines.append("gain: paired gain over the starting model on the validation set, with its 95% interval")
 
@@ -91,6 +93,26 @@ def list_notes(statistics: Statistics) -> list[str]:
         sampled = "; pass@1 is at T = 1.0" if has_pass_at_1(statistics) and not has_reward_function(statistics) else ""
         lines.append(f"± is half of a 95% interval over the held-out prompts{sampled}")
     return lines
+
+
+def describe_reward_changes(statistics: Statistics) -> list[str]:
+    return [
+        f"the reward changed before update {change['update']} of cycle {change['cycle']}: earlier training figures "
+        "are not comparable with later ones, and all held-out figures are of the newest reward"
+        for change in list_reward_changes(statistics)
+    ]
+
+
+def have_different_rewards(first: Statistics, second: Statistics) -> bool:
+    """Whether a reward of the user's own scored one of two runs, and the other had a different one."""
+    identities = [statistics["run"].get("identity", {}) for statistics in (first, second)]
+    digests = {identity.get("reward_digest") for identity in identities}
+    if digests == {None}:
+        return False
+
+    ours, theirs = (identity.get("verifier", {}) for identity in identities)
+    is_same_code = ours.get("type") == theirs.get("type") if None in digests else len(digests) == 1
+    return not is_same_code or ours.get("args") != theirs.get("args")
 
 
 def format_test_rates(statistics: Statistics, checkpoint: Checkpoint) -> str:
@@ -132,6 +154,9 @@ def describe_references(statistics: Statistics) -> str:
 
 def compare_with_control(run: Statistics, control: Statistics) -> list[str]:
     """Compare a run's held-out greedy rates with its control's."""
+    if have_different_rewards(run, control):
+        return ["the real run was scored with another version of the reward: repeat its command to score it again"]
+
     run_checkpoint, control_checkpoint, moment = choose_comparable(run, control)
     run_figures = get_whole_figures(find_test_figures(run, run_checkpoint))
     control_figures = get_whole_figures(find_test_figures(control, control_checkpoint))

@@ -1,33 +1,22 @@
 """A run whose samples a reward function scores, on list-backed fakes."""
 
 import json
-from dataclasses import replace
 
 import pytest
 
-from haloforge.core.records import REWARD_KIND
 from haloforge.run.loop.collapse import find_collapse
 from haloforge.run.reports.overview import format_rates
 from haloforge.run.reports.tables import markdown
-from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, results, validate_on
-from tests.support.fakes import CutOff, FakeTrainer, FakeVerifier, prompt
-
-
-def make_tasks(name, count):
-    return {f"{name}{n}": replace(prompt(f"{name}{n}"), tests_kind=REWARD_KIND) for n in range(count)}
-
-
-def learn(request, served):
-    """The untrained model is good in a third of its training samples, and a trained one on all other tasks."""
-    return "good" if (request.seed % 3 == 0 if request.for_training else served) else "bad"
-
-
-def make_scored(path, generator=None, verifier=None, trainer=None, **raft):
-    run = make_small(
-        path, generator or Following(learn), verifier, trainer, held_out={"test": make_tasks("t", 12)}, **raft
-    )
-    run.prompts = make_tasks("p", 9)
-    return validate_on(run, make_tasks("v", 8).values())
+from tests.support.fake_runs import (
+    Following,
+    learn,
+    make_scored,
+    play,
+    read_ending,
+    read_updates,
+    results,
+)
+from tests.support.fakes import CutOff, FakeTrainer, FakeVerifier
 
 
 def test_it_learns_from_rewards_below_zero_and_reports_their_mean(tmp_path):

@@ -29,7 +29,7 @@ def test_each_update_samples_from_the_model_that_the_last_one_left(tmp_path):
         generated = [{run.generator.from_adapter[f"{cycle}/{id}/0"] for id in u["prompts"]} for u in updates]
         assert [len(adapters) for adapters in generated] == [1, 1, 1, 1]
         assert len(set.union(*generated)) == 4
-        assert {*updates[0], "undone"} == set(UpdateEntry.__annotations__)
+        assert {*updates[0], "undone", "reward_changes"} == set(UpdateEntry.__annotations__)
     assert [part.number for part in run.trainer.parts] == [1, 2, 3, 4] * 2
     entry = statistics["cycles"][1]
     assert (entry["updates"], entry["samples"], entry["optimizer_steps"]) == (4, 40, entry["kept"])

@@ -1,0 +1,52 @@
+"""What the job makes of a run folder whose reward has been edited."""
+
+import json
+
+import pytest
+
+from haloforge.api.arguments import Settings
+from haloforge.config import RaftConfig
+from haloforge.core.errors import BadInput
+from haloforge.jobs import raft
+from haloforge.run.folders.run import RunFolder
+from tests.support.tiny_models import build_model
+
+SOURCE = "def reward(completions, **_):\n    return [{} for text in completions]\n"
+
+
+@pytest.mark.few(1)
+@pytest.mark.parametrize("given_as", ["file", "function", "function of an earlier release"])
+def test_an_edited_reward_is_announced_and_tried_before_anything_starts(tmp_path, caplog, given_as):
+    (tmp_path / "tasks.jsonl").write_text("".join(json.dumps({"prompt": f"Name {n} animals"}) + "\n" for n in range(8)))
+    values = {
+        "model.name": build_model(tmp_path / "model"),
+        "prompts": tmp_path / "tasks.jsonl",
+        "output_dir": tmp_path / "run",
+        "generation.max_new_tokens": 32,
+    }
+
+    def resolve(expression):
+        (tmp_path / "edited.py").write_text(SOURCE.format(expression))
+        cell = {"__name__": "__main__"}
+        exec(SOURCE.format(expression), cell)
+        settings = Settings(RaftConfig, None, values)
+        settings.add_verifier(
+            f"{tmp_path}/edited.py:reward" if given_as == "file" else cell["reward"], tmp_path / "run"
+        )
+        return settings.resolve_with_folder(fresh=False)
+
+    config, prepared, _ = raft._check_inputs(resolve("len(text)"), fresh=False)
+    folder = RunFolder(tmp_path / "run")
+    folder.statistics["run"]["identity"] = prepared.identity(config)
+    if "earlier" in given_as:
+        del folder.statistics["run"]["identity"]["reward_digest"]
+    with folder.hold(fresh=False):
+        folder.save()
+
+    if given_as == "file":
+        raft.dry_run(resolve("len(text)"))
+        assert "has changed" not in caplog.text
+        with pytest.raises(BadInput, match="ZeroDivisionError"):
+            raft.dry_run(resolve("1 / 0"))
+    raft.dry_run(resolve("-2 * len(text)"))
+    assert "the reward has changed" in caplog.text

@@ -12,54 +12,22 @@ from haloforge.core.records import TESTS_KINDS, Case, Checker
 from haloforge.judge.answers.detect import detect_main_language, parse_language
 from haloforge.judge.answers.lexing import explain_syntax_error, parse_python
 from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.languages.gnu.includes import is_header, is_source
 from haloforge.judge.tasks import fields
 from haloforge.judge.tasks.files import Row, shorten
-from haloforge.judge.tasks.final_answers import ANSWER_FIELDS, WANTED_ANSWER
 from haloforge.judge.tasks.further_tests import add_further_tests
+from haloforge.judge.tasks.unread_tests import TEST_FIELDS, refuse_unread_tests
 
 INPUT_NAMES = ("input", "stdin")
 OUTPUT_NAMES = ("output", "expected_output", "expected_stdout")
 CASE_FIELDS = (*INPUT_NAMES, *OUTPUT_NAMES, "name")
 CHECK_FIELDS = ("tests", "test_cases", "tests_kind", "files", "code_path", "cmd")
 PROTOCOLS = ("testlib", "kattis", "open-r1")
-_MAY_HOLD_TESTS = re.compile(
-    r"(?:\w+_)?tests?(?:_?cases?|_list|_code|_suite|_info)?|asserts?|assertions|unittests?|grader|reward_model"
-    r"|verification_info|inputs?(?:_outputs?)?|std(?:in|out)|(?:\w+_)?outputs?|expected(?:_\w+)?|ground_truths?"
-    r"|gold(?:en)?(?:_\w+)?|answers?|solutions?|assertion|(?:\w+_)?tests?_(?:inputs?|script|file|func\w*|patch|program)"
-    r"|(?:hidden|public|private|unit)tests?|checks?|code_context|fail_to_pass|eval_script",
-    re.I,
-)
-"""Matches the names of fields in which other datasets keep tests or expected answers."""
-_TEST_FIELDS = (
-    "tests", "test_cases", "test", "test_list", "unit_tests", "input_output", "inputs", "public_test_cases",
-    "private_test_cases", "public_tests", "private_tests", "generated_tests", "verification_info", "reward_model",
-)  # fmt: skip
-
-
-class UnreadTests(BadInput):
-    """A row has no tests, but a field such as `gold_query`, which only a verifier of the user's own can use."""
 
 
 def find_empty_field(row: Row) -> str:
     """For a row without tests, return the field that should have held them, or "" if none was meant to."""
-    return "" if says_no_tests(row) else fields.read_first_field(row, _TEST_FIELDS) or ""
-
-
-def _list_unread_tests(row: Row, read_fields: tuple[str, ...]) -> list[str]:
-    """List the unread fields that may hold tests, also one level down, as in `metadata`."""
-    unread = {name: value for name, value in row.items() if value and name not in read_fields}
-    top_level = [name for name in unread if _MAY_HOLD_TESTS.fullmatch(name)]
-    if top_level:
-        return top_level
-
-    nested = []
-    for name, value in unread.items():
-        if not isinstance(value, Mapping):
-            continue
-        for key in _TEST_FIELDS:
-            if isinstance(value.get(key), str | list | dict) and value[key]:
-                nested.append(f"{name}.{key}")
-    return nested
+    return "" if says_no_tests(row) else fields.read_first_field(row, TEST_FIELDS) or ""
 
 
 def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
@@ -88,7 +56,13 @@ def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
         if not isinstance(tests, list):
             raise BadInput(f"tests is {shorten(tests)}; expected a list of cases")
         return {"tests_kind": kind, "cases": tuple(parse_case(case, index) for index, case in enumerate(tests, 1))}
-    return {"tests_kind": kind, "tests": _parse_test_code(row, tests, kind)}
+    return {"tests_kind": kind, "tests": _parse_test_code(row, tests, kind), **_parse_included_files(row)}
+
+
+def _parse_included_files(row: Row) -> dict[str, Any]:
+    """Read the name by which C or C++ tests include the answer."""
+    code_path = fields.read_text_field(row, "code_path") or ""
+    return {"code_path": code_path} if is_source(code_path) or is_header(code_path) else {}
 
 
 def _parse_test_code(row: Row, tests: Any, kind: str) -> str:
@@ -154,26 +128,6 @@ _FOREIGN_FRAMEWORK = re.compile(r"\b(?:gtest|catch2|doctest(?=\.h|/)|NUnit|Xunit
 _DETECTION_ORDER = ("append_cfg_test", "go_test", "append_go_test", "append_main", "python")
 
 
-def _refuse_unread_tests(row: Row, read_fields: tuple[str, ...]) -> None:
-    """Raise UnreadTests if a field of a row without tests looks as if it held some."""
-    unread = _list_unread_tests(row, read_fields)
-    if not unread:
-        return
-
-    name = next((name for name in unread if name in ANSWER_FIELDS), "")
-    if name and not row.get("language"):
-        raise UnreadTests(
-            f"{name} is {shorten(row[name])}, and the row has no tests; expected {WANTED_ANSWER}. A program "
-            'belongs into "reference", and what must hold for it into "tests" (docs/reference/tasks.md)'
-        )
-    raise UnreadTests(
-        f"the row has {', '.join(map(repr, unread))}, which haloforge does not read, but no tests. What must "
-        'hold for a right answer belongs into "tests" (docs/reference/tasks.md), '
-        'a right program into "reference", a final answer such as 42 into "answer"; '
-        'add "tests_kind": "compile_only" if answers need only compile'
-    )
-
-
 def _detect_tests_kind(row: Row, tests: Any, read_fields: tuple[str, ...]) -> str:
     """Return the row's `tests_kind`, or infer one of TESTS_KINDS from its fields."""
     declared = fields.read_text_field(row, "tests_kind")
@@ -187,7 +141,7 @@ def _detect_tests_kind(row: Row, tests: Any, read_fields: tuple[str, ...]) -> st
     if row.get("files") or row.get("cmd"):
         return "files"
     if tests is None:
-        _refuse_unread_tests(row, read_fields)
+        refuse_unread_tests(row, read_fields)
         return "compile_only"
 
     # Infer the kind from the form of the tests.

@@ -37,7 +37,7 @@ def add_further_tests(row: Row, read: tuple[str, ...], tests: Any, kind: str) ->
     """
     for name, raw_value in row.items():
         value = parse_structure(raw_value) if _ABOUT_TESTS.search(name) else raw_value
-        if name in read or not value or not _holds_tests(name, value):
+        if name in read or not value or not holds_tests(name, value):
             continue
 
         new_tests = _list_new_tests(value, tests)
@@ -54,7 +54,8 @@ def add_further_tests(row: Row, read: tuple[str, ...], tests: Any, kind: str) ->
     return tests
 
 
-def _holds_tests(name: str, value: Any) -> bool:
+def holds_tests(name: str, value: Any) -> bool:
+    """Whether a field's name and value show that it has tests which an answer must pass."""
     if _HIDDEN_TESTS.fullmatch(name):
         return isinstance(value, str | list | dict)
     if _NOT_DECIDING.search(name):

@@ -31,6 +31,7 @@ from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows
 from haloforge.judge.tasks.shapes.common import add_starter
 from haloforge.judge.tasks.shapes.image_questions import name_images, read_question
 from haloforge.judge.tasks.templates import END_MARKS, unwrap_prompt
+from haloforge.judge.tasks.unread_tests import UnreadTests, find_own_name
 from haloforge.judge.tasks.writing import OWN_FIELDS, compute_content_digest
 from haloforge.judge.tasks.writing import format_placeless_row as format_placeless_row
 from haloforge.judge.tasks.writing import format_prompt_row as format_prompt_row
@@ -231,10 +232,13 @@ def parse_task(row: Row, folder: Path = Path(), keep_unread: KeepUnread = False)
     try:
         return _parse_sql_row(row, folder) if sql_rows.is_sql_row(row) else _parse_plain_row(row, folder)
     except BadInput as e:
+        has_unread_tests = isinstance(e, UnreadTests)
         if not keep_unread:
-            raise
+            names = find_own_name(row) if has_unread_tests else None
+            if names is None:
+                raise
+            return _parse_renamed_row(row, folder, *names)
         reason = str(e)
-        has_unread_tests = isinstance(e, checks.UnreadTests)
 
     # Leave the row to a custom verifier. Read all but its tests if possible, or else only its question.
     if has_unread_tests:
@@ -242,6 +246,15 @@ def parse_task(row: Row, folder: Path = Path(), keep_unread: KeepUnread = False)
             task = _parse_plain_row(row | {"tests_kind": "compile_only"}, folder)
             return replace(task, origin=replace(task.origin, unread_tests=reason))
     return replace(_parse_question_only(row, folder, "compile_only"), origin=Origin(unread_tests=reason))
+
+
+def _parse_renamed_row(row: Row, folder: Path, name: str, own_name: str) -> Task:
+    """Parse a row whose field `name` means haloforge's `own_name`."""
+    other_fields = {key: value for key, value in row.items() if key != name}
+    try:
+        return _parse_plain_row(other_fields | {own_name: row[name]}, folder)
+    except BadInput as e:
+        raise BadInput(f'{name!r} is read as "{own_name}", but {e}') from e
 
 
 def _parse_sql_row(row: Row, folder: Path) -> Task:

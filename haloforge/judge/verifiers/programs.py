@@ -13,6 +13,7 @@ import shlex
 import threading
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from typing import Any, Literal
@@ -28,9 +29,10 @@ from haloforge.judge.answers.extract import explain_no_code
 from haloforge.judge.languages.python.build import make_python_row
 from haloforge.judge.sandbox import MIB, Limits, Outcome, Sandbox
 from haloforge.judge.tasks import compare
+from haloforge.judge.tasks.writing import compute_content_digest
 from haloforge.judge.verifiers import checkers, rewards
 from haloforge.judge.verifiers.base import Verifier, classify_ending, make_printable, refuse_answers
-from haloforge.judge.verifiers.builds import MEMORY_MB, Language, Unit, choosing, run_in_sandbox
+from haloforge.judge.verifiers.builds import MEMORY_MB, Language, Probes, Unit, choosing, run_in_sandbox
 from haloforge.judge.verifiers.builds.builder import Builder, BuildResult, check_toolchain
 from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret, UnsupportedTests
 from haloforge.judge.verifiers.limits import (
@@ -41,7 +43,7 @@ from haloforge.judge.verifiers.limits import (
 )
 from haloforge.judge.verifiers.projects.verifier import ProjectVerifier
 from haloforge.judge.verifiers.reference_runs import run_reference_once
-from haloforge.judge.verifiers.toolchain import find_tool_path, read_versions
+from haloforge.judge.verifiers.toolchain import find_tool_path, has_tool, read_versions
 from haloforge.judge.verifiers.trial import Trial, assemble_answer, compare_output
 
 _log = logging.getLogger(__name__)
@@ -118,6 +120,8 @@ class ProgramVerifier(Verifier):
         """(task, reference solution) → CPU seconds of its longest run; None where it does not pass."""
         self._startup_times: dict[str, float] = {}
         """A framework's idle tests → the CPU seconds that are allowed for its start."""
+        self._needs_no_answer: dict[tuple[str, str], bool] = {}
+        """(language, digest of a task) → whether its tests build without an answer."""
 
     def take_packages(self, python_packages: Sequence[str]) -> None:
         """Let Python programs import these packages. For subclasses that judge Python."""
@@ -167,7 +171,8 @@ class ProgramVerifier(Verifier):
     def _tried(self, answer: Answer) -> _Trial:
         """Assemble, build and test an answer, and return the finished trial."""
         answer, foreign_language = choosing.apply_tests_language(answer, self.rows)
-        task = answer.task
+        task, _ = self._find_answers_file(answer.task)
+        answer = replace(answer, task=task)
         program = assemble_answer(answer)
         language = choosing.choose_row(program.language, answer, self.rows)
         if language and language.name != program.language:
@@ -207,6 +212,32 @@ class ProgramVerifier(Verifier):
             except UnsupportedTests as e:
                 trial.end(r.UNKNOWN, str(e))
         return trial
+
+    def _find_answers_file(self, task: Task) -> tuple[Task, str]:
+        """Return the task as `Language.find_answers_file` completes it, and why its tests are unusable, or ""."""
+        language = self.rows.get(languages_of([task])[0]) if task.tests_kind == "append_main" else None
+        if not language or not language.find_answers_file or not all(map(has_tool, language.tools)):
+            return task, ""
+
+        probes = Probes(
+            lacks=partial(self.builder.lacks, self.box, language, task),
+            builds_without_answer=partial(self._builds_without_answer, language),
+        )
+        try:
+            return language.find_answers_file(task, probes), ""
+        except UnsupportedTests as e:
+            return task, str(e)
+
+    def _builds_without_answer(self, language: Language, task: Task) -> bool:
+        """Whether the task's tests build with an answer that defines nothing. Each task is tried once."""
+        key = (language.name, compute_content_digest(task))
+        if key not in self._needs_no_answer:
+            empty_answer = Answer("typedef int no_answer;\n", task, as_it_stands=True)
+            trial = _Trial(task, assemble_answer(empty_answer, language.name), cpu_limit_s=self.cpu_s)
+            with suppress(UnsupportedTests):  # reported when an answer is tried
+                self._build_and_run(language, trial)
+            self._needs_no_answer[key] = trial.status not in ("", r.COMPILE_ERROR)
+        return self._needs_no_answer[key]
 
     def _deserves_second_run(self, language: Language, trial: _Trial) -> bool:
         """Whether tests may have timed out because the machine was busy, or because of their framework's start.
@@ -314,7 +345,9 @@ class ProgramVerifier(Verifier):
         cases = self.cases(task) or ()
         if self.check_only and (task.has_checks or cases):
             return "tests, but check_only runs none: leave check_only out, or remove the tests"
-        if reason := self.builder.explain_lacking(self.box, language, task):
+        task, reason = self._find_answers_file(task)
+        reason = reason or self.builder.explain_lacking(self.box, language, task)
+        if reason:
             return reason
 
         if task.checker and not cases:

@@ -371,7 +371,7 @@ def test_kod_code_is_a_project_with_pytest():
         ({"reward_model": {"ground_truth": "{}"}, "data_source": "own"}, "reward_model.*data_source, 'own'"),
         ({"verification_info": {"ground_truth": "42"}}, "verification_info"),
         *(({name: "42"}, f"the row has '{name}', which haloforge does not read") for name in (
-            "expected", "output", "unit_tests", "gold_answer", "input",
+            "expected", "output", "assertions", "gold_query", "input",
         )),
     ],
 )  # fmt: skip

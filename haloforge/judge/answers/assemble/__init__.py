@@ -8,7 +8,7 @@ also has the answer's code and the tests separately, for verifiers that put thei
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from haloforge.core.records import Task
 from haloforge.judge.answers.assemble.gaps import place_answer, splice_answer
@@ -56,6 +56,8 @@ class Program:
     """The command that runs the tests of a project."""
     code_path: str = ""
     """For a project, the key of `files` that holds the answer."""
+    task: Task = field(default_factory=lambda: Task(id="", text=""))
+    """The task, for a harness that needs more of it than the tests."""
 
 
 def assemble_program(text: str, task: Task, *, as_it_stands: bool = False) -> Program:
@@ -110,7 +112,9 @@ def assemble_program(text: str, task: Task, *, as_it_stands: bool = False) -> Pr
     files = parts.files(file_name) if parts.code.strip() else {}
     sources = [name for name in files if not name.endswith("_test.go")]
     main = next(iter(sources or files), file_name)
-    return Program(language, task.tests_kind, parts.code, parts.tests, files, main, parts.checks, entry_points)
+    return Program(
+        language, task.tests_kind, parts.code, parts.tests, files, main, parts.checks, entry_points, task=task
+    )
 
 
 def find_entry_points(task: Task) -> tuple[str, ...]:

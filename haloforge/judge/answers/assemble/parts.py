@@ -64,8 +64,12 @@ class Parts:
     """The file names of the answer and the tests, if they are separate files."""
     one_name: str | None = None
     """Overrides the language's default file name when the answer and the tests share one file."""
+    arranged: dict[str, str] | None = None
+    """All files, the main one first, if the assembler has arranged them itself."""
 
     def files(self, source: str) -> dict[str, str]:
+        if self.arranged:
+            return self.arranged
         if self.names:
             return {self.names[0]: self.code.rstrip("\n") + "\n", self.names[1]: self.tests}
         joined = self.code.rstrip("\n") + "\n\n" + self.tests.lstrip("\n") if self.tests else self.code

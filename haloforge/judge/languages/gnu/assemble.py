@@ -10,6 +10,8 @@ import re
 from haloforge.judge.answers.assemble.parts import Assembly, Parts
 from haloforge.judge.answers.lexing import mask_literals, replace_spans
 from haloforge.judge.answers.names import remove_spans
+from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.languages.gnu.layout import lay_out
 
 _VOID_MAIN = re.compile(r"\bvoid\s+main\s*\(([^()]{0,200})\)")
 _RESTORE_ASSERT = "#undef NDEBUG\n#include <assert.h>\n"
@@ -24,7 +26,12 @@ def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
         code = assembly.add_prompt_declarations(code)
         if re.search(r"\bassert\s*\(", assembly.mask(tests)) and not re.match(r"\s*#undef NDEBUG", tests):
             tests = _RESTORE_ASSERT + tests
-    return Parts(code, tests, ("main",) if tests else ())
+    if not tests:
+        return Parts(code)
+
+    layout = lay_out(code, tests, assembly.prompt)
+    main_file = f"{layout.before}{layout.answer}\n\n" + layout.tests.strip("\n") + "\n"
+    return Parts(code, tests, ("main",), arranged={LANGUAGES[assembly.language].file: main_file, **layout.files})
 
 
 def wrap_void_main(code: str) -> str:

@@ -1,19 +1,15 @@
-"""Build C and C++ with compilers that take gcc's options: gcc, clang, and gcc for Windows (mingw-w64).
-
-Also finds the non-standard headers that tests include.
-"""
+"""Build C and C++ with compilers that take gcc's options: gcc, clang, and gcc for Windows (mingw-w64)."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 
-from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import mask_literals
-from haloforge.judge.languages.gnu import harness
-from haloforge.judge.languages.gnu.precompiled import UNORDERED_HEADERS, find_leading_headers
-from haloforge.judge.verifiers.builds import PROGRAM_FILE, Build, Dependency, Language, Preamble, Unit, find_begun_code
+from haloforge.judge.languages.gnu import dependencies, harness
+from haloforge.judge.languages.gnu.precompiled import find_leading_headers
+from haloforge.judge.verifiers.builds import PROGRAM_FILE, Build, Language, Preamble, Unit
 from haloforge.judge.verifiers.toolchain import find_lenient_flags, find_linker_flags, find_tool_path, has_tool
 
 _MAIN = re.compile(r"\b(?:w?main|w?WinMain)\s*\)?\s*\(|^[ \t]*#[ \t]*define[ \t]+\w+[ \t]+main[ \t]*$", re.M)
@@ -47,9 +43,6 @@ _WINDOWS_LIBRARIES = tuple(
         "rpcrt4",
     )
 )  # fmt: skip
-_DIRECTIVE = re.compile(r"^[ \t]*#[ \t]*(?:(if)|(endif)|include[ \t]*([<\"][^>\"\n]+[>\"]))", re.M)
-_COMMENT = re.compile(r"/\*.*?\*/", re.S)
-_DEBIAN_PACKAGES = {"boost": "libboost-dev", "openssl": "libssl-dev", "gtest": "libgtest-dev", "gmp.h": "libgmp-dev"}
 
 
 def has_main(code: str) -> bool:
@@ -126,35 +119,11 @@ def _make_language(name: str, compiler: str) -> Language:
         run=(WINE, f"{PROGRAM_FILE}.exe") if windows else (f"./{PROGRAM_FILE}",),
         drive=None if windows else harness.drive,
         asks_for_warnings=asks_for_warnings,
-        list_dependencies=list_dependencies,
+        list_dependencies=dependencies.list_dependencies,
+        find_answers_file=None if windows else dependencies.find_answers_file,
         kinds=() if windows else ("append_main",),
         smallest="int main(void) { return 0; }\n",
     )
-
-
-def list_dependencies(task: Task) -> Iterator[Dependency]:
-    """Yield the non-standard headers outside any #if. The prompt's count too, because every answer gets them."""
-    code = _COMMENT.sub("", f"{find_begun_code(task, 'cpp')}\n{task.tests}")
-    depth = 0
-    for opens, closes, header in _DIRECTIVE.findall(code):
-        if opens:
-            depth += 1
-        elif closes:
-            depth -= 1
-        elif not depth and header[1:-1] not in UNORDERED_HEADERS:
-            yield _describe_header(header)
-
-
-def _describe_header(header: str) -> Dependency:
-    """Return the dependency on `header`, which is given with its quotes or angle brackets."""
-    library = header[1:-1].partition("/")[0]
-    command = f" (apt-get install {_DEBIAN_PACKAGES[library]})" if library in _DEBIAN_PACKAGES else ""
-    remedy = (
-        f"install it{command}, or name its folder in the row's cflags (-I) and in verifier.mounts; the answer itself "
-        "needs no #include"
-    )
-    probe = f"#if !__has_include({header})\n#error\n#endif\nint main(void) {{ return 0; }}\n"
-    return Dependency(header, remedy, probe)
 
 
 GCC = {"c": _make_language("c", "gcc"), "cpp": _make_language("cpp", "g++")}

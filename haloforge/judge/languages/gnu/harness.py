@@ -19,6 +19,7 @@ from haloforge.judge.answers.lexing import (
     mask_literals,
     replace_spans,
 )
+from haloforge.judge.languages.gnu.layout import lay_out
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
 _DEFINE = re.compile(r"^[ \t]*(?:#|%:|\?\?=)[ \t]*define[ \t]+(\w+)", re.M)
@@ -75,7 +76,8 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Join the answer, the tests with their main renamed, and the harness's main. Raises UnsupportedTests."""
     language = "c" if program.language == "c" else "cpp"
     answer_macros = set(_DEFINE.findall(join_lines(program.code)))
-    tests, call = _rename_main(program.tests, secret.name)
+    layout = lay_out(program.code, program.tests, program.task)
+    tests, call = _rename_main(layout.tests, secret.name)
     tests = _replace_exits(tests, secret.name)
 
     mask = mask_literals(program.tests, language, directives=True)
@@ -86,7 +88,7 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     used_functions = sorted((find_identifiers(mask) & protected & _PROTOTYPES.keys()) - test_functions - overloaded)
 
     # The answer comes first. Its macros must not change what the tests mean.
-    lines = [program.code.rstrip("\n"), ""]  # the empty line absorbs a trailing backslash of the answer
+    lines = [layout.before + layout.answer, ""]  # the empty line absorbs a trailing backslash of the answer
     if language == "cpp":
         lines += [f"#error {REFUSAL_TEXT} {what}" for what in _find_replaced(program, answer_macros)]
     lines += [f"#undef {name}" for name in macros_to_undefine]
@@ -107,7 +109,10 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     # The key has a file of its own: the answer knows the main file's name, and could embed that file at build time.
     key_file = f"{secret.name}.h"
     symbols_file = name_symbols_file(secret.name)
+    if "assert" in find_identifiers(mask_literals(layout.before, language, directives=True)):
+        protected |= {"__assert_fail"}  # tests that precede the answer have the C library's assert
     files = {
+        **layout.files,
         program.main: source,
         key_file: f"{secret.key}ULL\n",
         symbols_file: "".join(f"{name}\n" for name in sorted(protected)),

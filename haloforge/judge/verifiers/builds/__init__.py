@@ -119,6 +119,8 @@ class Language:
     """The tests_kinds that `drive` knows."""
     list_dependencies: Callable[[Task], Iterable[Dependency]] = lambda task: ()
     """Lists the dependencies of a task's test code that this machine may lack."""
+    find_answers_file: Callable[[Task, Probes], Task] | None = None
+    """Returns the task with the `code_path` by which its test code includes the answer. Raises UnsupportedTests."""
     least_memory_mb: int = 0
     """Resident memory that the runtime itself needs. A lower memory limit is raised to this value."""
     reserved_bytes: int = 0
@@ -185,6 +187,14 @@ class Dependency:
     """How to supply it, or to do without it."""
     probe: str = ""
     """A program that builds only if the dependency is installed; "" if it is known to be lacking."""
+
+
+@dataclass(frozen=True, slots=True)
+class Probes:
+    """Questions about a task's tests that only the compiler can answer."""
+
+    lacks: Callable[[Dependency], bool]
+    builds_without_answer: Callable[[Task], bool]
 
 
 def find_begun_code(task: Task, language: str) -> str:

@@ -22,6 +22,7 @@ from haloforge.judge.sandbox import MIB, Limits, Outcome, Sandbox
 from haloforge.judge.verifiers.base import make_printable
 from haloforge.judge.verifiers.builds import (
     Build,
+    Dependency,
     Language,
     Preamble,
     ServerBuild,
@@ -158,9 +159,13 @@ class Builder:
         if not task.tests or not all(map(has_tool, language.tools)):
             return ""
         for dependency in language.list_dependencies(task):
-            if not dependency.probe or self._probe(open_sandbox, language, dependency.probe, task.cflags or ""):
+            if self.lacks(open_sandbox, language, task, dependency):
                 return f"tests that need {dependency.name}, which is lacking here; {dependency.remedy}"
         return ""
+
+    def lacks(self, open_sandbox: OpenSandbox, language: Language, task: Task, dependency: Dependency) -> bool:
+        """Whether a build with the task's `cflags` does not find the dependency."""
+        return not dependency.probe or bool(self._probe(open_sandbox, language, dependency.probe, task.cflags or ""))
 
     def _probe(self, open_sandbox: OpenSandbox, language: Language, program: str, cflags: str) -> str:
         """Return the compiler's message if the program does not build with these flags; else "". It is built once."""

@@ -45,10 +45,12 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
 
     # The model, and the commands to go on with.
     lines += _describe_model(run)
-    can_continue = not report.has_given_up(statistics)
-    if can_continue and state == "stopped":
+    dead_end = None if state == "running" else report.explain_dead_end(statistics, state)
+    if dead_end:
+        lines.append(f"the run cannot go on: {dead_end}")
+    elif state == "stopped":
         lines.append(f"continue: {format_continuation(statistics, launch, run.path)}")
-    elif can_continue and state == "finished" and any(report.list_trained(statistics)):
+    elif state == "finished" and any(report.list_trained(statistics)):
         options = ["--cycles", str(statistics["cycles"][-1]["cycle"] + 2)]
         if config.get("early_stopping", {}).get("enabled"):  # it would end the run again at once
             options += ["--set", "early_stopping.enabled=false"]
@@ -63,7 +65,7 @@ def _explain(run: RunFolder, config: dict[str, Any], finding: findings.Finding, 
     checkpoints = run.statistics["checkpoints"]
 
     if trained_flags and not any(trained_flags):
-        return advice.explain_no_training(run.statistics)
+        return advice.explain_no_training(run)
 
     is_inconclusive = finding.word in (findings.TOO_FEW, findings.NOT_MEASURED)
     if trained_flags and is_inconclusive and finding.tasks < advice.FEW_HELD_OUT:
@@ -73,7 +75,8 @@ def _explain(run: RunFolder, config: dict[str, Any], finding: findings.Finding, 
         has_regressed = any(
             "clear_loss" in entry and entry["cycle"] not in run.reference_cycles for entry in checkpoints
         )
-        is_worse = finding.word == findings.WORSE or has_regressed or bool(run.statistics["rollbacks"])
+        was_harmed = has_regressed or bool(run.statistics["rollbacks"]) or "broken_by" in run.statistics["run"]
+        is_worse = finding.word == findings.WORSE or was_harmed
         return advice.explain_no_gain(run, is_worse)
     return None
 

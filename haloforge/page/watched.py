@@ -24,7 +24,7 @@ from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
 from haloforge.run.folders.stopping import can_stop_here, find_driver, format_stop_command
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
-from haloforge.run.reports.report import has_given_up
+from haloforge.run.reports.report import explain_dead_end
 from haloforge.run.reports.status import RunStatus, is_run_folder, read_status
 
 MAX_RUNS = 8
@@ -169,6 +169,6 @@ def _suggest(status: RunStatus) -> tuple[str, str] | None:
     stop_command = format_stop_command(status.holder) if status.holder else None
     if stop_command:
         return "To stop it", stop_command
-    if status.state == "stopped" and not has_given_up(status.statistics):
+    if status.state == "stopped" and not explain_dead_end(status.statistics, status.state):
         return "To continue", status.format_continuation()
     return None

@@ -281,6 +281,7 @@ class Statistics(TypedDict):
     to_score_again   present until the held-out answers have an edited reward's scores: the models that were tested
     best_update      the update of `final_model`, if that is from within its cycle
     is_open          whether it has trained since it last tested its selected model
+    broken_by        why its next update stopped it, if the same update would do so again
     is_caught_up     whether a control has stopped within a cycle, where its real run did
     noise            the difference between engine and trainer, in nats per token
     seconds          see haloforge.progress.time_sheet

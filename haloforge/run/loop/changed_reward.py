@@ -33,6 +33,7 @@ def store_identity(folder: RunFolder, identity: dict[str, Any]) -> None:
     if has_reward_changed(run.get("identity", {}), identity.get("reward_digest")):
         log.warning(CHANGE_NOTICE)
         _forget_figures(folder)
+        run.pop("broken_by", None)  # the update that stopped the run gets other scores now
 
         open_cycle = count_trained_cycles(folder) + 1
         changes = list_reward_changes(folder.statistics)

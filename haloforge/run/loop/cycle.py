@@ -272,6 +272,8 @@ class Cycle:
         self._updates_file.append(entry)
         sync_paths(self._updates_file.path, self._folder.path)
         self.done.append(entry)
+        if self._folder.statistics["run"].pop("broken_by", None):  # it has passed the update that had stopped it
+            self._folder.save()
 
         self.stage.update = min(len(self.done) + 1, len(self.plan))
         log.debug(

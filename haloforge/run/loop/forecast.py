@@ -21,7 +21,7 @@ from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.training_prompts import TrainingPrompts, make_training_example
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.reports.advice import list_obstacles
-from haloforge.run.rollout.metrics import count_prompt_outcomes
+from haloforge.run.rollout.metrics import count_prompt_outcomes, list_prompt_rewards
 from haloforge.run.rollout.verified import find_good, group_by_prompt
 
 FORECAST_FILE = "forecast.json"
@@ -53,6 +53,8 @@ class Forecast:
     kinds: dict[str, list[int]] = field(default_factory=dict)
     """The numbers of passing samples and of all samples, by kind of mined task."""
     has_references: bool = False
+    rewards: list[float] = field(default_factory=list)
+    """With a reward function, the mean reward of each tried prompt."""
 
     def lines(self) -> list[str]:
         """Format the figures and the advice for a terminal."""
@@ -72,7 +74,7 @@ class Forecast:
         if self.has_references:
             yield "this forecast is for RAFT alone; the tasks also have reference solutions, and SFT may gain far more"
         outcomes = {"always": self.always, "never": self.never}
-        obstacles = list(list_obstacles(outcomes, self.tried, self.cut_off, self.no_code))
+        obstacles = list(list_obstacles(outcomes, self.tried, self.cut_off, self.no_code, rewards=self.rewards))
         yield from obstacles
 
         if not obstacles and not self.sometimes:
@@ -154,6 +156,7 @@ def _summarise(
     sampling_s = per_sample_s * (prompts_per_cycle * samples_per_prompt + held_out_samples)
     training_s = per_token_s * tokens * share * config.training.epochs
 
+    counts = dict.fromkeys(groups, samples_per_prompt)
     total_by_kind = _count_kinds(decided, prompts)
     passed_by_kind = _count_kinds(passed, prompts)
     return Forecast(
@@ -168,6 +171,7 @@ def _summarise(
         cycle_s=sampling_s + training_s,
         kinds={kind: [passed_by_kind[kind], total_by_kind[kind]] for kind in sorted(total_by_kind)},
         has_references=bool(training_prompts.references),
+        rewards=list_prompt_rewards(decided, prompts, counts) if training_prompts.are_scored else [],
     )
 
 

@@ -55,6 +55,7 @@ class RollbackGuard:
             return self._roll_back(cycle, entry, self._describe(collapse), healthy_before)
 
         # No rollback is left: keep the best healthy checkpoint, and stop.
+        self.folder.statistics["run"]["broken_by"] = f"{self._describe(collapse)}, and no rollback is left"
         self.checkpoints.select_healthy(healthy_before)
         raise RewardsCollapsed(
             f"the training has broken the model: in update {entry['update']} of cycle {cycle.number}, "

@@ -168,6 +168,8 @@ class Training:
             rate = self._choose_learning_rate(cycle)
             await self.trainer.update(examples, rate, seed, cycle.number, into, show, part)
         except LossNotFinite as e:
+            self.folder.statistics["run"]["broken_by"] = "the loss is not finite"
+            self.folder.save()
             raise LossNotFinite(f"{e}. {cycle.describe_fallback(cycle.newest_adapter)}") from e
 
         if raft.restart_each_cycle:  # the sync check compares the new adapter with the one that was served until now

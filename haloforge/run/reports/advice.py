@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from haloforge.core.records import NO_CODE
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.statistics import Statistics, UpdateEntry, is_dropped
+from haloforge.run.folders.statistics import UpdateEntry, has_reward_function, is_dropped
 from haloforge.run.reports import skip_reasons
 
 MIN_WON = 6
@@ -21,6 +21,7 @@ FEW_VALIDATION = 40
 """Checkpoint selection was simulated (benchmarks/bench_night.py) only with at least this many validation tasks."""
 FEW_STEPS = 50
 """Fewer optimizer steps than this hardly change a model."""
+_VARY = "try a reward with partial credit, or more --samples (raft.samples_per_prompt)"
 
 
 def explain_few_validation(count: int) -> str:
@@ -52,7 +53,12 @@ def explain_few_held_out(held_out: int, tasks: int, has_file: bool = False) -> s
 
 
 def list_obstacles(
-    outcomes: Mapping[str, int], prompts: int, cut_off: float, no_code: float, repetitive: float = 0.0
+    outcomes: Mapping[str, int],
+    prompts: int,
+    cut_off: float,
+    no_code: float,
+    repetitive: float = 0.0,
+    rewards: Sequence[float] = (),
 ) -> Iterator[str]:
     """Yield the reasons why a cycle's samples teach little, each with its remedy.
 
@@ -61,6 +67,7 @@ def list_obstacles(
         cut_off: the share of samples that were truncated at the token limit.
         no_code: the share of samples without a program.
         repetitive: the share of samples that were ended for repeating themselves.
+        rewards: with a reward function, each prompt's mean reward. `never` then counts those with all rewards equal.
     """
     if cut_off > 0.1:
         yield f"{cut_off:.0%} of the answers are cut off: raise --max-new-tokens (generation.max_new_tokens)"
@@ -71,12 +78,26 @@ def list_obstacles(
         )
     if no_code > 0.1:
         yield f"{no_code:.0%} of the answers have no program: say in the prompts that you want one"
-    if outcomes["always"] > 0.7 * prompts:
+
+    if rewards:
+        if outcomes["never"] > 0.7 * prompts:
+            yield _explain_equal_rewards(rewards)
+    elif outcomes["always"] > 0.7 * prompts:
         yield "most tasks are too easy to teach anything: add harder ones"
     elif outcomes["never"] > 0.9 * prompts:
         yield "hardly any task is ever solved: try a `reference` for each task, easier tasks or a larger model"
     elif outcomes["never"] > 0.6 * prompts:
         yield "many tasks are never solved: more --samples (raft.samples_per_prompt) find more to learn from"
+
+
+def _explain_equal_rewards(rewards: Sequence[float]) -> str:
+    """Advise on prompts whose samples all tie. A reward has no known maximum, so only the other prompts give a hint."""
+    highest = max(rewards)
+    if min(rewards) == highest:
+        return f"every sample gets the reward {highest:.3g}: if that is its maximum, add harder tasks, or else {_VARY}"
+    if rewards.count(highest) > 0.7 * len(rewards):
+        return f"most tasks already earn the highest reward seen, {highest:.3g}: add harder ones"
+    return f"the samples of most tasks all get the same reward: {_VARY}"
 
 
 def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
@@ -92,16 +113,18 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
         return "SFT has not improved the validation score, and RAFT has not started: continue the run"
 
     rate = settings.get("training", {}).get("learning_rate")
-    if is_worse and rate:
-        return f"the learning rate is too high: try --learning-rate {rate / 3:.1g} (in a new run)"
+    if is_worse:
+        lower_rate = f"--learning-rate {rate / 3:.1g}" if rate else "a lower --learning-rate"
+        return f"the learning rate is too high: try {lower_rate} (in a new run)"
 
     # Optimizer steps so far, including those of an unfinished cycle.
     steps = sum(entry.get("optimizer_steps", 0) for entry in cycles if not is_dropped(entry))
-    open_updates = run.read_updates(entry["cycle"] for entry in cycles if "trained" not in entry)
+    open_updates = run.read_updates([*(entry["cycle"] for entry in cycles if "trained" not in entry), open_cycle])
     steps += sum(update["report"].get("optimizer_steps", 0) for update in open_updates)
 
-    last_sampled = run.list_sampled_cycles(before=cycles[-1]["cycle"] + 1)[-1:]
-    if obstacle := _find_obstacle(run.read_updates(last_sampled)):
+    last_sampled = max(run.list_sampled_cycles(before=open_cycle), default=open_cycle)
+    obstacle = _find_obstacle(run.read_updates([last_sampled]), has_reward_function(run.statistics))
+    if obstacle:
         was_cut_short = run.is_mid_cycle and steps < FEW_STEPS
         alternative = f"; or continue this one beyond its {steps} steps" if was_cut_short else ""
         return f"{obstacle} (in a new run){alternative}"
@@ -113,7 +136,7 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
     return "the model learns little from its own samples: try SFT on new `reference` solutions (raft.references)"
 
 
-def _find_obstacle(updates: Sequence[UpdateEntry]) -> str | None:
+def _find_obstacle(updates: Sequence[UpdateEntry], is_scored: bool) -> str | None:
     """Return a cycle's first obstacle. It is computed from the updates, so it works for interrupted cycles too."""
     requested = Counter[str]()
     solved = Counter[str]()
@@ -135,11 +158,24 @@ def _find_obstacle(updates: Sequence[UpdateEntry]) -> str | None:
     cut_off = sum(unfinished[reason] for reason in skip_reasons.AT_TOKEN_LIMIT) / samples
     no_code = skip_counts[NO_CODE] / samples
     repetitive = unfinished[skip_reasons.REPETITIVE] / samples
-    return next(list_obstacles(outcomes, len(requested), cut_off, no_code, repetitive), None)
+    rewards = _list_rewards(updates) if is_scored else []
+    return next(list_obstacles(outcomes, len(requested), cut_off, no_code, repetitive, rewards), None)
 
 
-def explain_no_training(statistics: Statistics) -> str:
+def _list_rewards(updates: Sequence[UpdateEntry]) -> list[float]:
+    """List the prompts' mean rewards, leaving out those from before the reward last changed."""
+    newest = [update for update in updates if update.get("reward_changes") == updates[-1].get("reward_changes")]
+    return [reward for update in newest for reward in update.get("rewards", [])]
+
+
+def explain_no_training(run: RunFolder) -> str:
     """Name the commonest reason why no sample was trained on, and what to try."""
+    statistics = run.statistics
+    if has_reward_function(statistics):
+        obstacle = _find_obstacle(run.read_updates(entry["cycle"] for entry in statistics["cycles"]), is_scored=True)
+        if obstacle:
+            return f"{obstacle} (in a new run)"
+
     reasons = skip_reasons.format_skip_reasons(statistics["cycles"], statistics["run"].get("identity", {}))
     commonest = next(iter(reasons), "none")
     remedy = "" if ": " in commonest else ": give the tasks a `reference` solution for SFT, or begin with easier ones"

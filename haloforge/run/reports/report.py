@@ -201,9 +201,18 @@ def estimate_next_machine(cycles: Sequence[CycleEntry]) -> list[str]:
     ]
 
 
-def has_given_up(statistics: Statistics) -> bool:
-    """Tell whether the run stopped itself because its last two cycles had nothing to train on."""
-    return list_trained(statistics)[-2:] == [False, False]
+def explain_dead_end(statistics: Statistics, state: str) -> str | None:
+    """Say why continuing a `stopped` or `finished` run would only stop it again. None: it can go on."""
+    run = statistics["run"]
+    if "broken_by" in run:
+        return f"{run['broken_by']}; start a new run with a lower --learning-rate"
+    if list_trained(statistics)[-2:] == [False, False]:
+        return "its last two cycles had nothing to train on"
+
+    is_control = run.get("identity", {}).get("raft", {}).get("control_of")
+    if run.get("is_caught_up") or (is_control and state == "finished"):
+        return "a control ends where its real run does; continue that run first, then repeat this one's command"
+    return None
 
 
 def list_trained(statistics: Statistics) -> list[bool]:

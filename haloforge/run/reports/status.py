@@ -99,7 +99,7 @@ class RunStatus:
             headline += f" while in “{stage['name']}”"
         if reason:
             headline += f" ({reason})"
-        if not report.has_given_up(self.statistics):
+        if not report.explain_dead_end(self.statistics, self.state):
             headline += "; the same command continues it"
         return headline
 

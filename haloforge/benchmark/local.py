@@ -32,7 +32,7 @@ from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.output import OutputFolder
-from haloforge.run.verifier_settings import open_run_cache
+from haloforge.run.verifier_settings import load_trl_decoder, open_run_cache
 
 
 def find_start_point(model: str) -> StartPoint:
@@ -171,7 +171,9 @@ async def _sample_and_verify(
 
         start_time = time.monotonic()
         cache = exit_stack.enter_context(closing(open_run_cache(plan.config, judge.fingerprints)))
-        runner = RolloutRunner(generator, judge, cache, plan.config.in_flight, config.verifiers.max_infra_errors)
+        decoder = load_trl_decoder(config, start.base_dir)
+        max_faults = config.verifiers.max_infra_errors
+        runner = RolloutRunner(generator, judge, cache, plan.config.in_flight, max_faults, decoder)
 
         async def generate(requests: Iterator[SampleRequest], stage: Stage, prefix: str = "") -> Rollout:
             files = [RowFile(folder.path / f"{prefix}{name}.jsonl") for name in ("samples", "verified")]

@@ -393,6 +393,16 @@ class Answer:
     """The answer's name in messages."""
     token_ids: tuple[int, ...] | None = field(default=None, kw_only=True)
     """The sampled tokens, for a reward function. None if they are not known."""
+    trl_completion: TrlCompletion | None = field(default=None, kw_only=True)
+    """What a reward function gets in place of `text`, with `verifier.args.trl_form`."""
+
+
+@dataclass(frozen=True, slots=True)
+class TrlCompletion:
+    """An answer as TRL's GRPOTrainer passes it to a reward function: for a text prompt, and for a list of messages."""
+
+    text: str
+    message: dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -532,7 +542,7 @@ class VerifyResult:
     cached: bool = False
 
     def __post_init__(self) -> None:
-        for name in ("success", "reward"):
+        for name in ("success", "reward", "passed", "total", "cpu_s", "wall_s"):
             value = getattr(self, name)
             if hasattr(value, "item"):  # a numpy or torch scalar
                 object.__setattr__(self, name, value.item())

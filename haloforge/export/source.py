@@ -17,6 +17,7 @@ from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.split import add_test_set
 from haloforge.jobs.preparation.tasks import read_all_tasks, read_tasks_for
 from haloforge.judge.tasks.prompts import name_function
+from haloforge.judge.verifiers.reward_digest import TRL_FORM
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_json_object
 from haloforge.model.project_form import apply_form, decide_form
@@ -119,8 +120,9 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
         return source
 
     tasks = _take_first(next(iter(held_out.values())), max_tasks)
-    if has_new_reward:
-        log.warning("the reward has changed since the run, so the export is not compared with the run's scores")
+    if has_new_reward or config.verifier.args.get(TRL_FORM):
+        cause = "the reward has changed since the run" if has_new_reward else "its answers cannot get TRL's form"
+        log.warning("the export is not compared with the run's scores, because %s", cause)
         return replace(source, tasks=tasks)
 
     # Keep only the tasks that the selected checkpoint answered, so that both rates cover the same tasks.

@@ -181,6 +181,7 @@ def _describe_recipe(config: RaftConfig, prompts: int) -> list[str]:
 
 def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[RaftConfig, PreparedRun, RunFolder]:
     """Read and check the inputs, and warn of what may surprise, without writing anything."""
+    from haloforge.jobs.preparation.own_verifier import warn_of_trl_form
     from haloforge.jobs.preparation.raft import check_run
     from haloforge.jobs.preparation.warnings import check_prospects, warn_of_missing_hints, warn_of_unused_settings
 
@@ -194,6 +195,7 @@ def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[Ra
         folder.require_inputs_stay([*output_folder.list_named_paths(config), *prepared.start.folders])
 
     warn_of_unused_settings(config, prepared)
+    warn_of_trl_form(config, prepared.start.base_dir, next(iter(prepared.training.values())))
     if not folder.statistics["cycles"]:
         check_prospects(config, prepared)
         warn_of_missing_hints(config, prepared)
@@ -206,8 +208,8 @@ def _compare_identities(folder: RunFolder, config: RaftConfig, prepared: Prepare
     Raises:
         BadInput: anything else has, so the folder holds another run. The message lists the differences.
     """
-    from haloforge.judge.verifiers.reward_digest import is_same_python_object
-    from haloforge.run.verifier_settings import has_reward_changed
+    from haloforge.judge.verifiers.reward_digest import TRL_FORM, is_same_python_object
+    from haloforge.run.verifier_settings import has_reward_changed, read_stored_digest
 
     stored_identity = folder.statistics["run"].get("identity")
     if stored_identity is None:
@@ -217,7 +219,13 @@ def _compare_identities(folder: RunFolder, config: RaftConfig, prepared: Prepare
     identity = prepared.identity(config)
     reward_digest = identity.get("reward_digest")
     before = schema.fill_defaults(stored_identity) | {"reward_digest": reward_digest}
-    if is_same_python_object(before["verifier"]["type"], config.verifier.type):  # its name changes with its code
-        before["verifier"] = before["verifier"] | {"type": config.verifier.type}
+
+    # These two settings may change with the digest, which covers them.
+    verifier = before["verifier"]
+    if is_same_python_object(verifier["type"], config.verifier.type):
+        verifier["type"] = config.verifier.type
+    if read_stored_digest(stored_identity):
+        verifier["args"] = verifier["args"] | {TRL_FORM: config.verifier.args.get(TRL_FORM)}
+
     folder.require_same(before, identity)
     return has_reward_changed(stored_identity, reward_digest)

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from haloforge.config import RaftConfig, VerifierBlock
 from haloforge.core.errors import BadInput
+from haloforge.core.records import Sample, TrlCompletion
 from haloforge.judge.verdicts import Fingerprints
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verifiers.custom import names_users_own
-from haloforge.judge.verifiers.reward_digest import digest_reward, read_named_digest
+from haloforge.judge.verifiers.reward_digest import TRL_FORM, digest_reward, read_named_digest
+from haloforge.model.rendering import load_tokenizer
+from haloforge.model.trl_form import decode_as_trl
 
 
 def build_verifier_arguments(config: RaftConfig) -> dict[str, Any]:
@@ -44,9 +48,18 @@ def digest_own_reward(config: RaftConfig) -> str | None:
 
 def has_reward_changed(stored_identity: Mapping[str, Any], digest: str | None) -> bool:
     """Whether stored scores are known to come from other reward code. Earlier releases stored no digest."""
-    stored_kind = stored_identity.get("verifier", {}).get("type", "")
-    stored_digest = stored_identity.get("reward_digest") or read_named_digest(stored_kind)
-    return stored_digest not in (None, digest)
+    return read_stored_digest(stored_identity) not in (None, digest)
+
+
+def read_stored_digest(identity: Mapping[str, Any]) -> str | None:
+    return identity.get("reward_digest") or read_named_digest(identity.get("verifier", {}).get("type", ""))
+
+
+def load_trl_decoder(config: RaftConfig, model_dir: str) -> Callable[[Sample], TrlCompletion] | None:
+    """Return what gives a sample TRL's form, or None unless `verifier.args.trl_form` asks for that."""
+    if not config.verifier.args.get(TRL_FORM):
+        return None
+    return partial(decode_as_trl, load_tokenizer(model_dir, config.model.trust_remote_code, config.model.template))
 
 
 def open_run_cache(config: RaftConfig, machines: Fingerprints) -> VerdictCache:

@@ -151,6 +151,20 @@ def test_an_output_of_the_release_before_keeps_its_verifier(sent):
     assert sent(verifier=check, output_dir="run").verifier.type == f"{stored}:Verifier"
 
 
+@pytest.mark.parametrize(
+    "cell",
+    [
+        "grading_api = Client()\ndef ask(text): return grading_api\ndef check(completions): return ask(completions)",
+        "class Judge:\n def __call__(self, completions): pass\ncheck = Judge()\ncheck.grading_api = Client()",
+        "def make(grading_api): return lambda completions: grading_api\ncheck = [(make(Client()), 2)]",
+    ],
+    ids=["global", "attribute", "closure"],
+)
+def test_a_client_that_cannot_be_sent_is_named(sent, cell):
+    with pytest.raises(BadInput, match="its variable `grading_api` cannot be pickled"):
+        sent(verifier=run_cell(f"from queue import Queue as Client\n{cell}"))
+
+
 def test_a_function_takes_along_what_it_imports_from_beside_its_script(tmp_path):
     (tmp_path / "rules.py").write_text("def is_even(n):\n    return n % 2 == 0\n")
     (tmp_path / "script.py").write_text(

@@ -207,8 +207,8 @@ def test_grpo_raises_the_mean_of_reward_functions_and_logs_each_step(place):
     assert row["grad_norm"] > 0
     assert {"clipped_share", "entropy", "reward", "equal_reward_share"} <= row.keys()
 
-    # The finished run, once more with a reward that gives every answer 10 more.
+    # The finished run, once more with a reward that gives every answer 10 more, in TRL's form.
     before = statistics(place / "scored")["cycles"][0]["eval"]["heldout"]["greedy"]
     (place / "rewards.py").write_text(REWARDS.replace("-1.0 if outcome.ok else -3.0", "9.0 if outcome.ok else 7.0"))
-    assert "the reward has changed" in finish(command(place, "--output", "scored"))
+    assert "the reward has changed" in finish(command(place, "--output", "scored", "--set=verifier.args.trl_form=true"))
     assert statistics(place / "scored")["cycles"][0]["eval"]["heldout"]["greedy"] == pytest.approx(before + 10)

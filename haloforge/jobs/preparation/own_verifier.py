@@ -1,4 +1,4 @@
-"""Calls a user's reward function or verifier once, so that a mistake in it shows before any model is loaded."""
+"""Checks a user's reward function or verifier, so that a mistake in it shows before any model is loaded."""
 
 from __future__ import annotations
 
@@ -10,6 +10,10 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import INFRA_ERROR, Answer, Task
 from haloforge.judge.judge import Judge
 from haloforge.judge.verifiers.custom import names_users_own
+from haloforge.judge.verifiers.functions import gets_messages
+from haloforge.judge.verifiers.reward_digest import TRL_FORM
+from haloforge.model.rendering import load_tokenizer, render_prompt
+from haloforge.model.trl_form import explain_difference
 from haloforge.run.verifier_settings import build_verifier_arguments
 
 log = logging.getLogger("haloforge")
@@ -39,3 +43,21 @@ def try_own_verifier(config: RaftConfig, task: Task) -> None:
     if task.is_scored:
         raise BadInput(problem)
     log.warning("%s", problem)
+
+
+def warn_of_trl_form(config: RaftConfig, base_dir: str, task: Task) -> None:
+    """Name `verifier.args.trl_form` if it is unset and would change what a reward function gets from this model."""
+    arguments = config.verifier.args
+    if not task.is_scored or TRL_FORM in arguments:
+        return
+
+    tokenizer = load_tokenizer(base_dir, config.model.trust_remote_code, config.model.template)
+    system_prompt = config.generation.system_prompt
+    prompt_ids = render_prompt(tokenizer, task.text, system_prompt, task.before, task.form, len(task.images))
+    difference = explain_difference(tokenizer, prompt_ids, gets_messages(task, arguments.get("chat")))
+    if difference:
+        log.warning(
+            "your reward gets other completions than in TRL or verl: %s. If it was written for one of them, add --set "
+            "verifier.args.trl_form=true; false ends this warning",
+            difference,
+        )

@@ -17,7 +17,8 @@ from haloforge.core.records import SCORED, UNKNOWN, Answer, Task, VerifyResult
 from haloforge.core.secrecy import hide_secrets
 from haloforge.judge.verifiers.arguments import list_parameters
 from haloforge.judge.verifiers.base import NO_TASK, Verifier, explain_error, make_lost_verdict
-from haloforge.judge.verifiers.reward_contracts import RewardFunction, Score, find_contract, name_function, wait_for
+from haloforge.judge.verifiers.contract_detection import find_contract
+from haloforge.judge.verifiers.reward_contracts import RewardFunction, Score, name_function, wait_for
 
 EXPECTED_PARAMETERS = "(completions, …) as for TRL, (solution_str, …) as for verl, (completion) or (completion, task)"
 _CHAT_HINT = "; if it expects messages and not texts, set the verifier's argument chat=true"
@@ -49,10 +50,11 @@ class RewardVerifier(Verifier):
 
     functions: Sequence[RewardFunction]
 
-    def __init__(self, chat: bool | None = None, **arguments: Any) -> None:
+    def __init__(self, chat: bool | None = None, trl_form: bool | None = None, **arguments: Any) -> None:
         """
         Args:
             chat: whether TRL's functions get lists of messages, or else texts. None: as the row's prompt is.
+            trl_form: the caller gives each answer a `trl_completion`, because only the caller has the tokenizer.
             arguments: those of every verifier. Any others are keywords for the functions.
         """
         common = list_parameters(Verifier)
@@ -80,7 +82,7 @@ class RewardVerifier(Verifier):
     def score(self, answers: Sequence[Answer]) -> list[VerifyResult]:
         """Return the verdicts on the answers to one task. If a function fails, all are `infra_error`."""
         task = answers[0].task
-        is_chat = isinstance(task.metadata.get("prompt"), list) if self._chat is None else self._chat
+        is_chat = gets_messages(task, self._chat)
         start_time = time.monotonic()
 
         by_function = []
@@ -119,6 +121,11 @@ class RewardVerifier(Verifier):
             trust="custom",
             code=answer.text,
         )
+
+
+def gets_messages(task: Task, chat: bool | None) -> bool:
+    """Whether TRL's functions get this task's completions as messages. `chat` is the verifier's argument."""
+    return isinstance(task.metadata.get("prompt"), list) if chat is None else chat
 
 
 def _suggest_remedy(function: RewardFunction, error: BaseException, answer: Answer, is_chat: bool) -> str:

@@ -54,8 +54,11 @@ def format_verifier_module(verifier: Any) -> str:
         try:
             pickled = base64.b64encode(cloudpickle.dumps(verifier)).decode()
         except (pickle.PicklingError, TypeError) as e:
+            variable = _find_unpicklable(verifier, _name_own_modules(verifier), set())
+            cause = f"its variable `{variable}` cannot be pickled ({e})" if variable else str(e)
             raise BadInput(
-                f"verifier {name} cannot be sent to the verifier actors: {e}; create that object inside the verifier"
+                f"verifier {name} cannot be sent to the verifier actors: {cause}; create that object when the verifier "
+                'is first called, or put the verifier into a file and pass "file.py:name"'
             ) from e
 
     source = _MODULE.format(module=__name__, name=CLASS_NAME, pickled=pickled)
@@ -67,17 +70,55 @@ def format_verifier_module(verifier: Any) -> str:
     return source
 
 
+def _find_unpicklable(value: Any, own_modules: set[str], seen: set[int]) -> str | None:
+    """Return the name of the innermost variable or attribute in the user's code whose value cannot be pickled."""
+    import cloudpickle
+
+    for name, member in _list_variables(value, own_modules):
+        if id(member) in seen:
+            continue
+        seen.add(id(member))
+        try:
+            cloudpickle.dumps(member)
+        except (pickle.PicklingError, TypeError):
+            found = _find_unpicklable(member, own_modules, seen) or name
+            if found:
+                return found
+    return None
+
+
+def _list_variables(value: Any, own_modules: set[str]) -> list[tuple[str, Any]]:
+    """List what an object refers to, with the name that the user's code has for it, or else ""."""
+    if isinstance(value, list | tuple):
+        return [("", member) for member in value]
+    if isinstance(value, partial):
+        return [("", value.func), ("", value.args), *value.keywords.items()]
+    if isinstance(value, MethodType):
+        return [("", value.__self__)]
+
+    if _name_module(value) not in own_modules:
+        return []
+    if isinstance(value, FunctionType):
+        used_globals = [(name, value.__globals__.get(name)) for name in _list_names(value.__code__)]
+        parameters = inspect.signature(value).parameters
+        defaults = [(name, parameter.default) for name, parameter in parameters.items()]
+        return [*inspect.getclosurevars(value).nonlocals.items(), *used_globals, *defaults]
+
+    return [*_list_attributes(value), ("", type(value))]
+
+
+def _list_attributes(value: Any) -> list[tuple[str, Any]]:
+    attributes = getattr(value, "__dict__", {})
+    return [(name, member) for name, member in attributes.items() if callable(member) or name[:2] != "__"]
+
+
 def digest_behaviour(verifier: Any, plain_only: bool = False) -> str:
     """Hash a verifier's code and the values that it uses, so that stored verdicts are not reused after it changes.
 
     Hashing the pickle would not work: its file names and line numbers change each time that a notebook runs a cell.
     `plain_only` gives the digest of version 0.3.0, without keyword-only defaults and values such as paths and arrays.
     """
-    own_modules = {
-        "__main__",
-        *_list_defining_modules(verifier),
-        *(module.__name__ for module in _list_own_modules(verifier)),
-    }
+    own_modules = _name_own_modules(verifier)
     seen: set[int] = set()
 
     def describe(value: Any) -> Any:
@@ -109,8 +150,7 @@ def _list_parts(value: Any, own_modules: set[str], plain_only: bool) -> Iterable
     if isinstance(value, staticmethod | classmethod | MethodType):
         return value.__func__, getattr(value, "__self__", None)
 
-    module = value.__name__ if isinstance(value, ModuleType) else getattr(value, "__module__", None)
-    if module not in own_modules:
+    if _name_module(value) not in own_modules:
         is_data = not callable(value) and type(value).__eq__ is not object.__eq__  # data is compared by value
         if is_data and not plain_only:
             with suppress(pickle.PicklingError, TypeError, AttributeError):
@@ -129,10 +169,8 @@ def _list_parts(value: Any, own_modules: set[str], plain_only: bool) -> Iterable
             *(cell.cell_contents for cell in value.__closure__ or ()),
         )
 
-    attributes = getattr(value, "__dict__", {})
-    members = [(name, member) for name, member in attributes.items() if callable(member) or name[:2] != "__"]
     classes = value.__bases__ if isinstance(value, type) else [type(value)]
-    return *members, *classes
+    return *_list_attributes(value), *classes
 
 
 def _list_names(code: CodeType) -> list[str]:
@@ -153,6 +191,15 @@ def load_verifier(module: str, pickled: str) -> type[Verifier]:
 
 def _name(verifier: Any) -> str:
     return "rewards" if isinstance(verifier, list | tuple) else name_function(verifier)
+
+
+def _name_module(value: Any) -> str | None:
+    return value.__name__ if isinstance(value, ModuleType) else getattr(value, "__module__", None)
+
+
+def _name_own_modules(verifier: Any) -> set[str]:
+    local_modules = (module.__name__ for module in _list_own_modules(verifier))
+    return {"__main__", *_list_defining_modules(verifier), *local_modules}
 
 
 def _list_defining_modules(verifier: Any) -> set[str]:

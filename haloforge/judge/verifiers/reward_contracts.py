@@ -1,6 +1,6 @@
 """Calls a reward function as the trainer that it was written for would: TRL's GRPOTrainer, or verl.
 
-The function's parameter names tell which trainer that is. It is passed only the keywords that it accepts.
+contract_detection.py tells which trainer that is. The function is passed only the keywords that it accepts.
 """
 
 from __future__ import annotations
@@ -8,18 +8,16 @@ from __future__ import annotations
 import asyncio
 import inspect
 import math
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import cache
-from types import SimpleNamespace
-from typing import Any, Literal
+from typing import Any
 
-from haloforge.core.records import Answer, Task
+from haloforge.core.records import Answer, Task, TrlCompletion
 from haloforge.judge.tasks.messages import format_messages
 from haloforge.judge.tasks.plain import convert_types
-
-Contract = Literal["trl", "verl", "verl_batch"]
+from haloforge.judge.verifiers.contract_detection import Contract
 
 TRL_KEYWORDS = ("prompts", "completions", "completion_ids", "trainer_state", "log_extra", "log_metric")
 VERL_KEYWORDS = {
@@ -32,6 +30,61 @@ VERL_KEYWORDS = {
 
 
 @dataclass
+class TrainerState:
+    """Has the fields of transformers' class, as they are before the first step.
+
+    Checkpoints are compared by their rewards, so a reward must not change as training goes on.
+    """
+
+    global_step: int = 0
+    max_steps: int = 1
+    epoch: float = 0.0
+    num_train_epochs: int = 1
+    num_input_tokens_seen: int = 0
+    total_flos: float = 0.0
+    train_batch_size: int | None = None
+    logging_steps: int = 500
+    eval_steps: int = 500
+    save_steps: int = 500
+    log_history: list[dict[str, float]] = field(default_factory=list)
+    best_metric: float | None = None
+    best_global_step: int | None = None
+    best_model_checkpoint: str | None = None
+    is_local_process_zero: bool = True
+    is_world_process_zero: bool = True
+    is_hyper_param_search: bool = False
+    trial_name: str | None = None
+    trial_params: dict[str, Any] | None = None
+    stateful_callbacks: dict[str, Any] = field(default_factory=dict)
+
+
+class _Column(list[Any]):
+    """A list that also does what verl's numpy arrays do, such as `data_sources == "sums"`.
+
+    It is no array itself, because functions that were written for haloforge 0.5 expect a list.
+    """
+
+    def __eq__(self, other: object) -> Any:
+        return self._to_array() == other if isinstance(other, str) else super().__eq__(other)
+
+    def __ne__(self, other: object) -> Any:
+        return self._to_array() != other if isinstance(other, str) else super().__ne__(other)
+
+    def __getitem__(self, index: Any) -> Any:
+        return self._to_array()[index] if isinstance(index, Iterable) else super().__getitem__(index)
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):  # or copying and pickling would take it for an array
+            raise AttributeError(name)
+        return getattr(self._to_array(), name)
+
+    def _to_array(self) -> Any:
+        import numpy as np  # the judge is imported with the standard library alone
+
+        return np.fromiter(self, dtype=object)
+
+
+@dataclass
 class Score:
     """One reward function's result for one sample."""
 
@@ -39,23 +92,6 @@ class Score:
     """None: the function abstains."""
     extras: dict[str, Any] = field(default_factory=dict)
     """Further metrics that the function returned or logged."""
-
-
-def find_contract(function: Any) -> Contract | None:
-    """Detect the trainer that a function was written for, from its parameters. Return None if it fits neither."""
-    try:
-        parameters = inspect.signature(function).parameters
-    except (TypeError, ValueError):
-        return None
-
-    if "solution_str" in parameters:
-        return "verl"
-    if "solution_strs" in parameters:
-        return "verl_batch"
-    takes_only_keywords = [parameter.kind for parameter in parameters.values()] == [inspect.Parameter.VAR_KEYWORD]
-    if takes_only_keywords or parameters.keys() & {"completions", "completion_ids"}:
-        return "trl"
-    return None
 
 
 def name_function(function: Any) -> str:
@@ -119,6 +155,7 @@ class RewardFunction:
         elif self.contract == "verl_batch":
             samples = [_make_verl_keywords(answer) for answer in answers]
             lists = {VERL_KEYWORDS[name]: [sample[name] for sample in samples] for name in samples[0]}
+            lists |= {name: _Column(lists[name]) for name in ("data_sources", "extra_infos")}
             results = wait_for(self._call(lists, settings))
         else:
             results = [self._call(_make_verl_keywords(answer), settings) for answer in answers]
@@ -149,10 +186,10 @@ def _make_trl_keywords(answers: Sequence[Answer], is_chat: bool, logged: list[di
     if is_chat:
         if not isinstance(prompt, list):
             prompt = [*format_messages(task.before), {"role": "user", "content": task.text}]
-        keywords["completions"] = [[{"role": "assistant", "content": answer.text}] for answer in answers]
+        keywords["completions"] = [[deepcopy(_read_completion(answer).message)] for answer in answers]
     else:
         prompt = prompt if isinstance(prompt, str) else task.text
-        keywords["completions"] = [answer.text for answer in answers]
+        keywords["completions"] = [_read_completion(answer).text for answer in answers]
     keywords["prompts"] = [deepcopy(prompt) for _ in answers]
 
     keywords.pop("completion_ids", None)
@@ -166,9 +203,12 @@ def _make_trl_keywords(answers: Sequence[Answer], is_chat: bool, logged: list[di
     def log_metric(name: str, value: float) -> None:
         log_extra(name, [value] * len(answers))
 
-    # Checkpoints are compared by their rewards, so a reward must not change as training goes on.
-    trainer_state = SimpleNamespace(global_step=0, max_steps=1, epoch=0.0)
-    return keywords | {"trainer_state": trainer_state, "log_extra": log_extra, "log_metric": log_metric}
+    return keywords | {"trainer_state": TrainerState(), "log_extra": log_extra, "log_metric": log_metric}
+
+
+def _read_completion(answer: Answer) -> TrlCompletion:
+    """Return the answer in TRL's form if that was chosen and its tokens are known, or else haloforge's text."""
+    return answer.trl_completion or TrlCompletion(answer.text, {"role": "assistant", "content": answer.text})
 
 
 def _read_verl_row(task: Task) -> dict[str, Any]:
@@ -183,7 +223,7 @@ def _read_verl_row(task: Task) -> dict[str, Any]:
 
 
 def _make_verl_keywords(answer: Answer) -> dict[str, Any]:
-    return _read_verl_row(answer.task) | {"solution_str": answer.text}
+    return _read_verl_row(answer.task) | {"solution_str": _read_completion(answer).text}
 
 
 def _read_list(results: Any, count: int) -> list[Any]:

@@ -17,20 +17,24 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.judge.verifiers import custom
 
+TRL_FORM = "trl_form"
+"""The verifier's argument that gives reward functions TRL's form of an answer. It changes scores as an edit does."""
 _PICKLED = re.compile(r"(?P<stem>.*\.inputs/verifier_\w*)_(?P<digest>[0-9a-f]{8})\.py:Verifier")
 """Matches the name that the Python API gives a function or class (pickled.py)."""
 
 
 def digest_reward(kind: str, arguments: Mapping[str, Any]) -> str | None:
     """Hash the user's code in a verifier, or in the stages of a chain. None: there is only built-in code."""
+    form = "-trl" if arguments.get(TRL_FORM) else ""
+
     # The bytes of a pickle differ each time that a notebook runs the same cell, but its name does not.
     named_digest = read_named_digest(kind)
     if named_digest:
-        return named_digest
+        return named_digest + form
 
     names = custom.list_custom_names(kind, arguments)
     contents = [_read_content(name) for name in names]
-    return hashlib.sha256(repr(contents).encode()).hexdigest()[:16] if names else None
+    return hashlib.sha256(repr(contents).encode()).hexdigest()[:16] + form if names else None
 
 
 def read_named_digest(kind: str) -> str | None:

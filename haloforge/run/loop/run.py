@@ -38,6 +38,7 @@ from haloforge.run.loop.training_prompts import TrainingPrompts
 from haloforge.run.loop.update_planning import read_update_size
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.rollout.sampling import RolloutRunner, Verifier
+from haloforge.run.verifier_settings import load_trl_decoder
 
 MEASUREMENT_MARGIN = 1.5
 """The time reserved for the final evaluations is this multiple of the latest ones' duration, because a single
@@ -97,7 +98,8 @@ class RaftRun:
     def rollout_runner(self) -> RolloutRunner:
         in_flight = self.config.in_flight * max(1, len(self.engines))
         max_faults = self.config.verifiers.max_infra_errors
-        return RolloutRunner(self.generator, self.verifier, self.cache, in_flight, max_faults)
+        decoder = load_trl_decoder(self.config, self.folder.statistics["run"].get("base", ""))
+        return RolloutRunner(self.generator, self.verifier, self.cache, in_flight, max_faults, decoder)
 
     @cached_property
     def weights(self) -> WeightSync:

@@ -20,7 +20,16 @@ from itertools import groupby
 from typing import Protocol
 
 from haloforge.core.files import RowFile
-from haloforge.core.records import PAUSED, Answer, Sample, SampleRequest, Task, VerifiedSample, VerifyResult
+from haloforge.core.records import (
+    PAUSED,
+    Answer,
+    Sample,
+    SampleRequest,
+    Task,
+    TrlCompletion,
+    VerifiedSample,
+    VerifyResult,
+)
 from haloforge.judge.judging import FaultCounter, fill_slots
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.progress.stages import ProgressListener, Stage
@@ -69,9 +78,16 @@ class RolloutRunner:
     """The number of requests that the generator works on at once."""
     max_faults: float
     """The share of verdicts that may be lost to verifier errors before the run stops."""
+    decode_as_trl: Callable[[Sample], TrlCompletion] | None = None
+    """Present if reward functions get TRL's form of an answer."""
 
     def make_fault_counter(self) -> FaultCounter:
         return FaultCounter(self.max_faults, "raise verifiers.max_infra_errors")
+
+    def make_scored_answer(self, sample: Sample, task: Task) -> Answer:
+        """Return a sample with all that a reward function may get of it."""
+        completion = self.decode_as_trl(sample) if self.decode_as_trl else None
+        return Answer(sample.text, task, id=sample.id, token_ids=sample.token_ids, trl_completion=completion)
 
     async def run_stage(
         self,
@@ -224,8 +240,7 @@ class _Filling:
     async def _verify(self, batch: list[Sample], prompt: Task) -> list[VerifyResult]:
         verifier = self.runner.verifier
         if prompt.is_scored:
-            answers = [Answer(sample.text, prompt, id=sample.id, token_ids=sample.token_ids) for sample in batch]
-            return await verifier.score_batch(answers)
+            return await verifier.score_batch([self.runner.make_scored_answer(sample, prompt) for sample in batch])
 
         (sample,) = batch
         return [await self.runner.cache.judge(Answer(sample.text, prompt), partial(verifier.verify, sample, prompt))]

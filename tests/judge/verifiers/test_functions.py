@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Answer
+from haloforge.core.records import Answer, VerifyResult
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.prompts import parse_task, read_prompts
 from haloforge.judge.verifiers.functions import make_verifier_class
@@ -134,3 +134,55 @@ def test_a_reward_can_run_a_program_in_the_sandbox(tmp_path):
     outcome = run_in_sandbox(["/bin/sh", "double.sh"], {"double.sh": script}, "4\n")
     assert outcome.stdout == b"8\n"
     assert not outcome.ok, "it sees no folder of the host's"
+
+
+def decorate(function):
+    return lambda *arguments, **keywords: function(*arguments, **keywords)
+
+
+class Counted:
+    def __init__(self, function):
+        self.function = function
+
+    def __call__(self, *arguments, **keywords):
+        return self.function(*arguments, **keywords)
+
+
+@pytest.mark.parametrize(
+    "reward",
+    [
+        lambda solution, **keywords: [keywords["completions"][n] == right for n, right in enumerate(solution)],
+        lambda **keywords: keywords.get("solution_str") == "4",
+        decorate(decorate(lambda completions, **_: [text == "4" for text in completions])),
+        Counted(lambda solution_str, **_: solution_str == "4"),
+    ],
+    ids=["a column first", "verl's keywords", "decorators without wraps", "an object as decorator"],
+)
+def test_a_function_that_hides_its_parameters_is_called_as_its_trainer_would(reward):
+    assert rewards(reward) == [1, 0]
+
+
+@pytest.mark.parametrize(
+    "check",
+    [lambda answer, **_: answer in {"completions": 0, "4": 1}, decorate(lambda completion, task: completion == "4")],
+)
+def test_a_pass_or_fail_function_of_the_same_signature_stays_one(check):
+    assert make_verifier_class(check, "check", __name__)().verify("4").status == "passed"
+
+
+def test_verls_batch_has_columns_that_work_as_arrays_and_as_lists():
+    def as_arrays(data_sources, solution_strs, extra_infos):
+        is_sum = data_sources == "sums"
+        return np.where(is_sum, len(extra_infos[is_sum].tolist()), 0) + (data_sources != "sums").sum()
+
+    def as_lists(data_sources, solution_strs):
+        return [bool(data_sources) and data_sources == ["sums"] * data_sources.count("sums")] * 2
+
+    row = ROW | {"data_source": "sums"}
+    assert (rewards(as_arrays, row=row), rewards(as_lists, row=row)) == ([2, 2], [1, 1])
+
+
+def test_a_verdict_takes_counts_from_numpy():
+    same = np.arange(4) < 3
+    result = VerifyResult(same.all(), same.mean(), passed=same.sum(), total=np.int64(4))
+    assert json.dumps([result.passed, result.total]) == "[3, 4]"

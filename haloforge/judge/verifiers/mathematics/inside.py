@@ -15,6 +15,7 @@ from math_verify import LatexExtractionConfig, grader, parse, verify
 
 from haloforge.judge.verifiers.mathematics.chains import has_false_step
 from haloforge.judge.verifiers.mathematics.notation import convert_to_latex, list_readings
+from haloforge.judge.verifiers.mathematics.plus_minus import expand_signs, expand_signs_in_sentence, has_signs
 
 RELATIVE_TOLERANCE = 5e-5
 """math-verify compares decimals to six places, which is too lax for small numbers. They must also be this close."""
@@ -48,7 +49,7 @@ def parse_formula(text: str, has_decimal_comma: bool = False) -> list[Any]:
     readings = []
     for latex in list_readings(text, has_decimal_comma):
         if not _NO_FORMULA.search(latex):
-            boxed = f"$\\boxed{{{latex}}}$"
+            boxed = f"$\\boxed{{{expand_signs(latex)}}}$"
             readings += parse(
                 boxed, config, fallback_mode="no_fallback", extraction_mode="first_match", parsing_timeout=None
             )
@@ -114,7 +115,7 @@ def _parse_sentence(sentence: str, is_marked: bool, question: str) -> list[Any]:
 
 def _extract(sentence: str) -> list[Any]:
     """Return the expression that math-verify takes from a sentence: the one that it announces, else its last one."""
-    return parse(f" {sentence} ", fallback_mode="no_fallback", parsing_timeout=None)
+    return parse(f" {expand_signs_in_sentence(sentence)} ", fallback_mode="no_fallback", parsing_timeout=None)
 
 
 def _mark_formula(match: re.Match[str]) -> str:
@@ -153,7 +154,7 @@ def is_right(answer: str, expected: str, is_marked: bool = True, question: str =
         answer, expected = (_LAST_VARIABLE.sub(r"{\g<0>}", side) for side in (answer, expected))
     gold = parse_formula(expected)
     expects_list = gold and isinstance(gold[0], sympy.FiniteSet)
-    if is_ordered and expects_list and not _ALTERNATIVE.search(answer):
+    if is_ordered and expects_list and not _ALTERNATIVE.search(answer) and not has_signs(answer):
         return any(_equals_in_order(gold[0], parsed) for parsed in parse_answer(answer, is_marked, question))
 
     offers = [offer.strip(" ,;(") for offer in _ALTERNATIVE.split(answer) if re.search(r"\d", offer)]

@@ -109,13 +109,13 @@ def is_sequence(expected: str, question: str) -> bool:
 
     The order counts unless the question asks for a set, such as an equation's roots, or the members are named (`x=1`).
     """
-    members = _split_members(remove_markup(expected))
+    members = split_members(remove_markup(expected))
     if len(members) < 2 or all("=" in member for member in members):
         return False
     return bool(_ASKS_FOR_ORDER.search(question)) or not _ASKS_FOR_SET.search(question)
 
 
-def _split_members(text: str) -> list[str]:
+def split_members(text: str) -> list[str]:
     """Split a text at the commas and semicolons outside of brackets."""
     members = [""]
     depth = 0

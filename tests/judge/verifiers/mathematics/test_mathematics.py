@@ -54,6 +54,23 @@ def ask(expected):
         ("B", "Answer: (B)", "Answer: A, B"),
         (["Paris", "1/2"], r"\boxed{\frac12}", "Pairs"),
         (0, r"\boxed{0}", ""),
+        (
+            r"\frac{3-\sqrt5}{2}, \frac{3+\sqrt5}{2}",
+            r"\boxed{x = \frac{3 \pm \sqrt5}{2}}",
+            r"\boxed{\frac{3 \pm 5}{2}}",
+        ),
+        (r"\frac{1 \pm \sqrt5}{2}", r"\boxed{\frac{1+\sqrt5}{2}, \frac{1-\sqrt5}{2}}", r"\boxed{\frac{1+\sqrt5}{2}}"),
+        (r"\frac{1+\sqrt5}{2}", r"\boxed{\frac{\sqrt5+1}{2}}", r"\boxed{\frac{1 \pm \sqrt5}{2}}"),
+        (r"0, \frac32, -\frac12", "Answer: 0, (1 ± 2)/2", "Answer: (1 ± 2)/2"),
+        (
+            r"\frac{1 \pm \sqrt5}{2}",
+            r"The roots are $\frac{1 \pm \sqrt{5}}{2}$ here.",
+            r"So $\frac{1 \pm \sqrt{3}}{2}$ it is.",
+        ),
+        ("(1, -2), (-1, 2)", r"\boxed{(\pm 1, \mp 2)}", r"\boxed{(\pm 1, \pm 2)}"),
+        (r"\{2, -2\}", r"\boxed{\{\pm 2\}}", r"\boxed{\{\pm 2, 0\}}"),
+        (r"2 \pm \sqrt3", r"\boxed{x = 2 \pm \sqrt{3}}", r"\boxed{2 + \sqrt3}"),
+        (r"1, -1, 3", r"\boxed{x = \pm 1 \text{ or } x = 3}", r"\boxed{\pm 1, \pm 3}"),
     ],
 )
 def test_an_equal_answer_is_right_and_another_is_wrong(math, expected, right, wrong):

@@ -18,11 +18,11 @@ import haloforge
 from haloforge.config.blocks import Block, expand_short_form
 from haloforge.config.former_keys import FORMER_KEYS
 from haloforge.config.other_names import translate_keys
-from haloforge.config.strict_yaml import parse_yaml
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.sealing import unseal_secrets
 from haloforge.core.secrecy import hide_secrets, note_secrets
+from haloforge.core.strict_yaml import parse_yaml
 from haloforge.core.texts import read_text
 
 ConfigT = TypeVar("ConfigT", bound=Block)

@@ -14,7 +14,7 @@ from haloforge.core.files import format_json_line, write_text
 from haloforge.core.records import Task
 from haloforge.data.prepare import tasks
 from haloforge.data.sets import SETS
-from haloforge.judge.tasks.files import is_row_file, read_rows
+from haloforge.judge.tasks.files import is_data_file, read_rows
 from haloforge.judge.tasks.image_files import parse_images
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
 from haloforge.judge.tasks.shapes import find_set_format, translate_row
@@ -68,7 +68,7 @@ def find_own_file(name: str) -> Path:
 
     if path.is_file():
         return path
-    files = [file for file in sorted(path.iterdir()) if file.is_file() and is_row_file(file.name)]
+    files = [file for file in sorted(path.iterdir()) if file.is_file() and is_data_file(file.name)]
     if len(files) != 1:
         names = ", ".join(file.name for file in files) or "none"
         raise BadInput(f"{path} must have one file with rows, such as tasks.jsonl, beside its images; it has {names}")

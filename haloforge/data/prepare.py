@@ -24,7 +24,7 @@ from haloforge.data.hub import HubSource, fetch_file, fetch_files
 from haloforge.data.reasons import Reasons
 from haloforge.data.sets import SETS, DataSet
 from haloforge.judge.answers.extract import extract_code
-from haloforge.judge.tasks.files import Row, is_row_file, read_rows
+from haloforge.judge.tasks.files import Row, is_data_file, read_rows
 from haloforge.judge.tasks.image_files import rebase_paths
 from haloforge.judge.tasks.messages import format_messages, is_conversation, parse_turns
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, add_solution, format_prompt_row, parse_prompt
@@ -295,7 +295,7 @@ def _list_local_files(path: Path, source: HubSource) -> Sequence[Path]:
     if path.is_file():
         return [path]
     names = [file.relative_to(path).as_posix() for file in path.rglob("*") if file.is_file()]
-    chosen = source.in_order(names) or sorted(name for name in names if is_row_file(name))
+    chosen = source.in_order(names) or sorted(name for name in names if is_data_file(name))
     if not chosen:
         raise BadInput(f"the folder {path} has no files with rows; expected parquet, JSON or CSV files")
     return [path / name for name in chosen]

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from haloforge.config.strict_yaml import parse_yaml
 from haloforge.core.errors import BadInput
+from haloforge.core.strict_yaml import parse_yaml
 from haloforge.core.texts import read_text
 from haloforge.judge.answers.detect import parse_language
 

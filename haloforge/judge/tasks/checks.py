@@ -16,7 +16,7 @@ from haloforge.judge.languages.gnu.includes import is_header, is_source
 from haloforge.judge.tasks import fields
 from haloforge.judge.tasks.files import Row, shorten
 from haloforge.judge.tasks.further_tests import add_further_tests
-from haloforge.judge.tasks.unread_tests import TEST_FIELDS, refuse_unread_tests
+from haloforge.judge.tasks.unread_tests import find_unfilled_field, refuse_unread_tests
 
 INPUT_NAMES = ("input", "stdin")
 OUTPUT_NAMES = ("output", "expected_output", "expected_stdout")
@@ -27,7 +27,7 @@ PROTOCOLS = ("testlib", "kattis", "open-r1")
 
 def find_empty_field(row: Row) -> str:
     """For a row without tests, return the field that should have held them, or "" if none was meant to."""
-    return "" if says_no_tests(row) else fields.read_first_field(row, TEST_FIELDS) or ""
+    return "" if says_no_tests(row) else find_unfilled_field(row)
 
 
 def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:

@@ -1,7 +1,7 @@
-"""Reads the rows of a user's file: JSON Lines, a JSON array, CSV or parquet, each also compressed.
+"""Reads the rows of a user's file: JSON Lines, a JSON array, YAML, CSV or parquet, each also compressed.
 
 Every format yields the same rows: JSON objects, each with its place for messages ("line 12"). This module does not
-interpret the fields. Rows are streamed, except that a JSON array or a CSV file is read into memory whole.
+interpret the fields. Rows are streamed, except that a JSON array, YAML and CSV are read into memory whole.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from haloforge.core.texts import (
     detect_encoding,
     make_encoding_error,
     open_unpacked,
+    read_text,
 )
 from haloforge.judge.tasks import sheets
 from haloforge.judge.tasks.plain import convert_types
@@ -48,6 +49,7 @@ PROGRESS_EVERY_S = 5.0
 _TOO_DEEP_MESSAGE = f"lists and objects are nested more than {MAX_ROW_NESTING} levels deep"
 _NEXT_VALUE = re.compile(r"[^\s,\ufeff]")
 _ROW_FILE_NAME = re.compile(r".*\.(?:jsonl?|ndjson|csv|tsv|parquet)(?:\.(?:gz|zst|bz2|xz))?", re.I)
+_YAML_FILE_NAME = re.compile(r".*\.ya?ml(?:\.(?:gz|zst|bz2|xz))?", re.I)
 
 
 def read_rows(path: Path, what: str, on_bad: OnBad | None = None) -> Iterator[PlacedRow]:
@@ -103,12 +105,22 @@ def log_progress(rows: Iterable[_Item], done: str, unit: str = "rows") -> Iterat
 
 def is_row_file(name: str) -> bool:
     """Return whether the file name has the suffix of a row format."""
+    return is_data_file(name) or bool(_YAML_FILE_NAME.fullmatch(name))
+
+
+def is_data_file(name: str) -> bool:
+    """Like `is_row_file`, for the files of a dataset's folder. There a YAML file holds settings, and no rows."""
     return bool(_ROW_FILE_NAME.fullmatch(name))
 
 
 def _read_any_rows(path: Path, what: str, on_bad: OnBad) -> Iterator[tuple[str, Any]]:
     if _is_parquet(path):
         yield from _read_parquet(path, what)
+        return
+    if _YAML_FILE_NAME.fullmatch(path.name):
+        from haloforge.judge.tasks.yaml_rows import read_yaml_rows  # only such files need PyYAML
+
+        yield from read_yaml_rows(read_text(path, what), path)
         return
 
     with open_unpacked(path, what) as file:

@@ -23,7 +23,7 @@ from haloforge.judge.languages.sql import rows as sql_rows
 from haloforge.judge.profiles import PROFILES
 from haloforge.judge.tasks import checks, compare, exercism, fields, final_answers, image_files, places, shapes
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.files import Row, parse_structure, read_rows
+from haloforge.judge.tasks.files import Row, is_row_file, parse_structure, read_rows
 from haloforge.judge.tasks.line_repairs import REPAIR_FIELDS, parse_repair
 from haloforge.judge.tasks.messages import CONVERSATION_FIELDS, ends_with_answer, is_conversation, parse_turns
 from haloforge.judge.tasks.plain import convert_types, drop_table_nulls, make_plain_row
@@ -137,7 +137,15 @@ def fill_columns(tasks: Sequence[Task]) -> list[Task]:
 
 
 def _read_exercises(folder: Path) -> Iterator[tuple[str, Row]]:
-    for number, exercise in enumerate(exercism.find_exercises(folder), start=1):
+    exercises = exercism.find_exercises(folder)
+    if not exercises:
+        files = sorted(path.name for path in folder.iterdir() if is_row_file(path.name))
+        hint = f"name one of its files, such as {files[0]}" if files else "name a file of tasks"
+        raise BadInput(
+            f"the folder {folder} has no tasks; looked for Exercism's exercises ({exercism.EXERCISE_CONFIG}) in it "
+            f"and below it. Or {hint} (docs/reference/tasks.md)"
+        )
+    for number, exercise in enumerate(exercises, start=1):
         yield f"exercise {number}", exercism.read_exercise(exercise)
 
 

@@ -16,7 +16,7 @@ from haloforge.judge.tasks.files import Row, shorten
 from haloforge.judge.tasks.final_answers import ANSWER_FIELDS, WANTED_ANSWER, find_answer_field
 from haloforge.judge.tasks.further_tests import holds_tests
 
-TEST_FIELDS = (
+_TEST_FIELDS = (
     "tests", "test_cases", "test", "test_list", "unit_tests", "input_output", "inputs", "public_test_cases",
     "private_test_cases", "public_tests", "private_tests", "generated_tests", "verification_info", "reward_model",
 )  # fmt: skip
@@ -63,6 +63,15 @@ def find_own_name(row: Row) -> tuple[str, str] | None:
     return answer_fields[0], "answer"
 
 
+def find_unfilled_field(row: Row) -> str:
+    """For a row without tests, return a field that is meant for them or for its expected answer, or ""."""
+    for name, value in row.items():
+        is_blank_label = name in ("label", "target") and value == ""
+        if is_blank_label or (name in _TEST_FIELDS and value is not None):
+            return name
+    return ""
+
+
 def refuse_unread_tests(row: Row, read_fields: tuple[str, ...]) -> None:
     """Raise UnreadTests if a field of a row without tests looks as if it held some."""
     unread = _list_unread_tests(row, read_fields)
@@ -95,7 +104,7 @@ def _list_unread_tests(row: Row, read_fields: tuple[str, ...]) -> list[str]:
         if not isinstance(value, Mapping):
             continue
         for key, member in value.items():
-            has_tests = key in TEST_FIELDS and isinstance(member, str | list | dict)
+            has_tests = key in _TEST_FIELDS and isinstance(member, str | list | dict)
             if (has_tests or key in ANSWER_FIELDS) and not _is_empty(member):
                 nested.append(f"{name}.{key}")
     return nested

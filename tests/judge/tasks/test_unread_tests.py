@@ -44,6 +44,10 @@ def test_a_field_whose_meaning_is_unclear_is_refused_by_its_name(row, name):
         parse_prompt(row)
 
 
+def test_a_blank_label_counts_as_empty_tests():
+    assert parse_prompt(QUESTION | {"label": ""}).origin.empty_field == "label"
+
+
 def test_the_field_stays_metadata_for_a_custom_verifier_and_where_the_row_asks_for_that():
     assert parse_prompt(QUESTION | {"label": "27"}, keep_unread=True).metadata == {"label": "27"}
     assert parse_prompt(REQUEST | {"label": "easy", "tests_kind": "compile_only"}).metadata == {"label": "easy"}

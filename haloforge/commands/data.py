@@ -209,7 +209,7 @@ def validate(
     """
     from haloforge.config import parse_setting
     from haloforge.core.files import format_json_line, replace_file, stop_on_write_error
-    from haloforge.data.audit import describe_findings, make_finding_row
+    from haloforge.data.audit import check_auditable, describe_findings, make_finding_row
     from haloforge.judge.judge import Judge
     from haloforge.judge.tasks.bad_rows import BadRows
     from haloforge.judge.tasks.prompts import add_solution, read_prompts, write_prompts
@@ -236,7 +236,7 @@ def validate(
         if packages:
             settings["python_packages"] = packages.split(",")
         judge = Judge(verifier, settings)
-        refused_ids = judge.check([prompt for prompt in prompts if prompt.reference], bad_rows)
+        refused_ids = check_auditable(prompts, judge, bad_rows)
         prompts = [prompt for prompt in prompts if prompt.id not in refused_ids]
 
         findings = asyncio.run(audit_with_progress(prompts, judge, mutant_count))

@@ -25,6 +25,7 @@ from haloforge.judge.answers.lexing import mask_literals, parse_python
 from haloforge.judge.judge import Judge
 from haloforge.judge.languages.record import NO_BODY
 from haloforge.judge.languages.sql.verifier import SqlVerifier
+from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.verifiers import Verifier
 from haloforge.judge.verifiers.execution import OutputRunner
 
@@ -36,7 +37,7 @@ One or two may still be correct, such as another capacity, or `<` for `<=` in a 
 TIME_MULTIPLE = 2
 """A mutant's time limit as a multiple of the reference's CPU time, because many mutants loop forever."""
 _MAX_LISTED = 10
-"""How many tasks are listed for each kind of finding."""
+"""How many tasks with weak tests are listed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +67,16 @@ class AuditFinding:
     def score(self) -> float | None:
         """The share of the wrong answers that the tests reject, or None if none was tried."""
         return 1 - len(self.weaknesses) / self.tried if self.tried else None
+
+
+def check_auditable(tasks: Sequence[Task], judge: Judge, bad: BadRows) -> set[str]:
+    """Check the tasks that have a reference as `Judge.check` does, and return the ids of those that `bad` skips.
+
+    No task is refused or skipped because its reference fails: that is what the audit must report.
+    """
+    with_reference = [task for task in tasks if task.reference]
+    judge.check([task for task in with_reference if task.place])  # given `bad`, it would drop the outdated ones
+    return set(judge.check([replace(task, reference=None) for task in with_reference if not task.place], bad))
 
 
 def audit(
@@ -251,10 +262,8 @@ def describe_findings(findings: Sequence[AuditFinding]) -> Iterator[str]:
     judged = [(finding, finding.reference) for finding in findings if finding.reference]
     failed = [(finding, verdict) for finding, verdict in judged if not verdict.success]
     yield f"references: {len(judged) - len(failed)} of {len(judged)} pass their tests"
-    for finding, verdict in failed[:_MAX_LISTED]:
+    for finding, verdict in failed:
         yield f"  {finding.id}: {verdict.status}, {verdict.details}"
-    if len(failed) > _MAX_LISTED:
-        yield f"  and {len(failed) - _MAX_LISTED} more"
     if len(judged) < len(findings):
         yield f"without a reference, and not tried: {len(findings) - len(judged)}"
 

@@ -59,6 +59,18 @@ def test_tasks_that_the_verifier_refuses_are_named_with_the_flag(tmp_path):
     assert "could not be read or verified: 1" in done.output
 
 
+@pytest.mark.parametrize("flags", [[], ["--skip-bad"]])
+def test_validate_lists_and_counts_every_failing_reference(tmp_path, flags):
+    references = ["def f():\nreturn 1", "import absent", *(f"def f():\n    return {n}" for n in range(2, 11))]
+    failing = [GOOD | {"id": f"bad{n}", "reference": reference} for n, reference in enumerate(references)]
+    (tmp_path / "tasks.jsonl").write_text("\n".join(map(json.dumps, [GOOD, *failing])))
+    done = CliRunner().invoke(
+        build_app(["data"]), ["data", "validate", str(tmp_path / "tasks.jsonl"), "--changes=0", *flags]
+    )
+    assert (done.exit_code, "references: 1 of 12 pass" in done.output) == (1, True), done.output
+    assert all(f"{row['id']}: " in done.output for row in failing)
+
+
 def test_validate_makes_the_folder_of_its_findings_and_refuses_a_folder_in_their_place(tmp_path):
     (tmp_path / "tasks.jsonl").write_text(json.dumps(GOOD))
     command = ["data", "validate", str(tmp_path / "tasks.jsonl"), "--changes", "0", "--output"]

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, MissingTool
@@ -29,6 +29,7 @@ from haloforge.judge.answers.extract import explain_no_code
 from haloforge.judge.languages.python.build import make_python_row
 from haloforge.judge.sandbox import MIB, Limits, Outcome, Sandbox
 from haloforge.judge.tasks import compare
+from haloforge.judge.tasks.files import log_progress
 from haloforge.judge.tasks.writing import compute_content_digest
 from haloforge.judge.verifiers import checkers, rewards
 from haloforge.judge.verifiers.base import Verifier, classify_ending, make_printable, refuse_answers
@@ -69,6 +70,13 @@ class _Trial(Trial):
     """Extra CPU seconds per run, for the start-up of a test framework."""
     longest_case_s: float = 0.0
     """CPU seconds of the longest run."""
+
+
+class _ReferenceRun(NamedTuple):
+    cpu_s: float | None
+    """CPU seconds of the reference solution's longest run; None if it does not pass."""
+    build_error: str = ""
+    """The compiler's message, if the reference solution builds alone, but not with the tests."""
 
 
 class ProgramVerifier(Verifier):
@@ -116,8 +124,8 @@ class ProgramVerifier(Verifier):
 
         self._projects = ProjectVerifier(self)
         self._lock = threading.RLock()
-        self._reference_times: dict[tuple[str, str], float | None] = {}
-        """(task, reference solution) → CPU seconds of its longest run; None where it does not pass."""
+        self._reference_runs: dict[tuple[str | None, ...], _ReferenceRun] = {}
+        self._reference_locks: dict[tuple[str | None, ...], threading.Lock] = {}
         self._startup_times: dict[str, float] = {}
         """A framework's idle tests → the CPU seconds that are allowed for its start."""
         self._needs_no_answer: dict[tuple[str, str], bool] = {}
@@ -132,6 +140,10 @@ class ProgramVerifier(Verifier):
         if answer.task.place and answer.task.language in self.rows:
             return self._projects.judge(answer)
 
+        return self._tried_in_all_forms(answer).result(self.reward)
+
+    def _tried_in_all_forms(self, answer: Answer) -> _Trial:
+        """Try an answer, and again if a guess about its language or its need of the prompt's code broke the build."""
         trial = self._tried(answer)
         if trial.status == r.COMPILE_ERROR and choosing.is_guessed(answer):
             trial = self._try_similar_language(trial, answer)
@@ -140,7 +152,7 @@ class ProgramVerifier(Verifier):
 
         trial.details = _hide_secret(trial.details, trial.secret.name)
         trial.error = _hide_secret(trial.error, trial.secret.name) if trial.error else None
-        return trial.result(self.reward)
+        return trial
 
     def _try_similar_language(self, first: _Trial, answer: Answer) -> _Trial:
         """Retry C as C++ or the reverse. They look alike, so a language guessed from the code may be wrong."""
@@ -267,27 +279,47 @@ class ProgramVerifier(Verifier):
         if task.time_limit_s or not task.reference or not task.has_checks:
             return
 
-        key = (task.id, task.reference)
-        with self._lock:  # only the first thread measures
-            if key not in self._reference_times:
-                self._reference_times[key] = run_reference_once(self, (task,), lambda: self._measure_reference(task))
-        reference_s = self._reference_times[key]
+        reference_s = self._try_reference(task).cpu_s
         if reference_s is not None:
             trial.cpu_limit_s, limit_metadata = compute_reference_limit(
                 reference_s, self.reference_multiple, self.reference_floor_s
             )
             trial.metadata |= limit_metadata
 
-    def _measure_reference(self, task: Task) -> tuple[float | None, bool]:
-        """Return the CPU seconds of the reference solution's longest run if it passes, and whether it does."""
+    def _try_reference(self, task: Task) -> _ReferenceRun:
+        """Return how the task's reference solution fares. The first thread to ask runs it, and the others wait."""
+        key = (task.id, task.reference, task.tests, task.cflags)
+        with self._reference_locks.setdefault(key, threading.Lock()):
+            if key not in self._reference_runs:
+                record = run_reference_once(self, (task,), partial(self._run_reference, task))
+                self._reference_runs[key] = _ReferenceRun(*record)
+        return self._reference_runs[key]
+
+    def _run_reference(self, task: Task) -> tuple[_ReferenceRun, bool]:
+        """Judge the task's reference solution. Return how it fares, and whether it passes."""
         assert task.reference
-        reference_task = replace(task, reference=None, time_limit_s=r.REFERENCE_CPU_S)
-        trial = self._tried(Answer(task.reference, reference_task))
+        reference_task = replace(task, reference=None, time_limit_s=task.time_limit_s or r.REFERENCE_CPU_S)
+        trial = self._tried_in_all_forms(Answer(task.reference, reference_task))
         if trial.status == r.PASSED:
-            return trial.longest_case_s, True
-        failure = f"the reference solution does not pass ({trial.status}: {trial.details})"
-        _log.warning("prompt %s: %s, so the default time limit applies", task.id, failure)
-        return None, False
+            return _ReferenceRun(trial.longest_case_s), True
+
+        # A reference that does not build even alone is broken itself, and says nothing about the tests.
+        if trial.status == r.COMPILE_ERROR and trial.harness:
+            untested = replace(reference_task, language=trial.program.language, tests="", tests_kind="compile_only")
+            if self._tried(Answer(task.reference, untested)).status == r.COMPILED:
+                return _ReferenceRun(None, build_error=trial.error or trial.details), False
+
+        failure = ": ".join(filter(None, (trial.status, trial.details, trial.error)))
+        consequence = "" if task.time_limit_s else ", so the default time limit applies"
+        _log.warning("prompt %s: the reference solution does not pass (%s)%s", task.id, failure, consequence)
+        return _ReferenceRun(None), False
+
+    def _explain_unbuildable(self, task: Task, language: Language) -> str:
+        """Return why the task's test code does not build even with its reference solution, or ""."""
+        if not task.reference or task.tests_kind not in language.kinds or not all(map(has_tool, language.tools)):
+            return ""
+        error = self._try_reference(task).build_error
+        return f"tests that cannot be built with its reference solution: {error}" if error else ""
 
     def check(self, prompts: Sequence[Task]) -> None:
         refuse_answers(self.name, prompts)
@@ -297,19 +329,31 @@ class ProgramVerifier(Verifier):
         with ThreadPoolExecutor(self.max_workers) as pool:  # build the checkers in parallel; `refusal` reuses them
             list(pool.map(lambda checker: checkers.explain_refusal(checker, self.box, self.mounts), task_checkers))
 
+        with_reference = [
+            task for task in prompts if task.reference and task.tests_kind not in ("stdio", "compile_only")
+        ]
+        with ThreadPoolExecutor(self.max_workers) as pool:  # likewise, run the references of test code
+            list(log_progress(pool.map(self._explain_unfit, with_reference), "ran the references of", "tasks"))
+
         for task in prompts:
-            rows = {name: self.rows[name] for name in languages_of([task]) if name in self.rows}
-            flag_errors = [self.builder.explain_refused_flags(self.box, row, task) for row in rows.values()]
-            if flag_errors and all(flag_errors):  # if the language is open, one compiler that accepts them is enough
-                raise BadInput(f"prompt {task.id!r} has {flag_errors[-1]}")
+            if reason := self._explain_unfit(task):
+                raise BadInput(reason)
 
-            for language, row in rows.items():
-                reason = self.refusal(task, row) or self._explain_untestable(task, language, row)
-                if reason:
-                    raise BadInput(f"verifier {self.name} cannot judge prompt {task.id!r}, which has {reason}")
+    def _explain_unfit(self, task: Task) -> str:
+        """Return why answers to the task could not be judged, or ""."""
+        rows = {name: self.rows[name] for name in languages_of([task]) if name in self.rows}
+        flag_errors = [self.builder.explain_refused_flags(self.box, row, task) for row in rows.values()]
+        if flag_errors and all(flag_errors):  # if the language is open, one compiler that accepts them is enough
+            return f"prompt {task.id!r} has {flag_errors[-1]}"
 
-            if self.cases(task) is None:
-                raise BadInput(f"verifier {self.name} needs test cases, and prompt {task.id!r} has none; give it tests")
+        for language, row in rows.items():
+            reason = self.refusal(task, row) or self._explain_untestable(task, language, row)
+            if reason:
+                return f"verifier {self.name} cannot judge prompt {task.id!r}, which has {reason}"
+
+        if self.cases(task) is None:
+            return f"verifier {self.name} needs test cases, and prompt {task.id!r} has none; give it tests"
+        return ""
 
     def _explain_untestable(self, task: Task, language: str, row: Language) -> str:
         """Return why the task's tests cannot run in this language on this machine, or ""."""
@@ -347,6 +391,7 @@ class ProgramVerifier(Verifier):
             return "tests, but check_only runs none: leave check_only out, or remove the tests"
         task, reason = self._find_answers_file(task)
         reason = reason or self.builder.explain_lacking(self.box, language, task)
+        reason = reason or self._explain_unbuildable(task, language)
         if reason:
             return reason
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Sequence
 from functools import partial
 
 from haloforge.judge.answers.lexing import mask_literals
 from haloforge.judge.languages.gnu import dependencies, harness
+from haloforge.judge.languages.gnu.macros import join_lines
 from haloforge.judge.languages.gnu.precompiled import find_leading_headers
 from haloforge.judge.verifiers.builds import PROGRAM_FILE, Build, Language, Preamble, Unit
 from haloforge.judge.verifiers.toolchain import find_lenient_flags, find_linker_flags, find_tool_path, has_tool
@@ -24,6 +26,7 @@ _PRECOMPILE_SAFE_FLAG = re.compile(
     r"-(?:std=[\w+]+|O\w*|g\d?|[DU]\w+(?:=\w*)?|W(?![lap],)[\w=+-]*|pthread|m\w+(?:=[\w.-]+)?)"
 )
 """Flags that neither change the header search nor load code. Any other flag turns precompiled headers off."""
+_LINK_FLAG = re.compile(r"-[lL].+|-Wl,.+|[^-].*\.(?:a|o|lib|so(?:\.\d+)*)")
 _WARNING_FLAG = re.compile(r"-W(?![lap],|no-)|--?pedantic")
 # Fails if the program defines a listed symbol. The symbol table also shows those made by a label, alias or assembly.
 _SYMBOL_CHECK_SCRIPT = (
@@ -46,17 +49,19 @@ _WINDOWS_LIBRARIES = tuple(
 
 
 def has_main(code: str) -> bool:
-    return bool(_MAIN.search(mask_literals(harness.join_lines(code), "cpp")))
+    return bool(_MAIN.search(mask_literals(join_lines(code), "cpp")))
 
 
 def build(source: str, compiler: str, unit: Unit) -> Build:
     """Return the commands that build the unit as `source`, which is c or cpp."""
     flags = _CLANG_FLAGS if compiler.startswith("clang") else _GCC_FLAGS
     lenient = find_lenient_flags(find_tool_path(compiler)) if source == "c" else ()
-    argv = (compiler, _STANDARD[source], *flags, *lenient, *_choose_warnings(unit), *unit.cflags)
+    own_flags = (compiler, _STANDARD[source], *flags, *lenient, *_choose_warnings(unit))
+    compile_flags, link_flags = _split_flags(unit.cflags)
+    argv = (*own_flags, *compile_flags)
 
     preamble = None
-    if all(map(_PRECOMPILE_SAFE_FLAG.fullmatch, unit.cflags)):
+    if all(map(_PRECOMPILE_SAFE_FLAG.fullmatch, compile_flags)):
         headers = find_leading_headers(unit.files.get(unit.main, ""))
         if headers:
             preamble = Preamble((*argv, "-x", _HEADER[source]), headers)
@@ -71,7 +76,7 @@ def build(source: str, compiler: str, unit: Unit) -> Build:
         argv += ("-o", PROGRAM_FILE, unit.main, "-c")
     else:
         argv += _choose_linker_flags(compiler, unit.cflags)
-        argv += ("-o", PROGRAM_FILE, unit.main, *_choose_libraries(source, compiler))
+        argv += ("-o", PROGRAM_FILE, unit.main, *_choose_libraries(source, compiler, link_flags))
     commands: tuple[tuple[str, ...], ...] = (argv,)
 
     # An answer must not define library functions that the tests rely on. A static program always defines them.
@@ -103,10 +108,35 @@ def _choose_linker_flags(compiler: str, cflags: tuple[str, ...]) -> tuple[str, .
     return () if names_linker else find_linker_flags(find_tool_path(compiler))
 
 
-def _choose_libraries(source: str, compiler: str) -> tuple[str, ...]:
+def _split_flags(cflags: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the flags for the compiler, and those for the linker.
+
+    The linker's must follow the source file: it takes from a library only what the files before it have asked for.
+    """
+    compile_flags: list[str] = []
+    link_flags: list[str] = []
+    words = iter(cflags)
+    for word in words:
+        if word in ("-l", "-L"):
+            link_flags.append(word + next(words, ""))
+        elif word == "-Xlinker":
+            link_flags += [word, next(words, "")]
+        elif _LINK_FLAG.fullmatch(word):
+            link_flags.append(word)
+        else:
+            compile_flags.append(word)
+    return tuple(compile_flags), tuple(link_flags)
+
+
+def _choose_libraries(source: str, compiler: str, link_flags: tuple[str, ...]) -> tuple[str, ...]:
     if compiler.startswith(_MINGW):
-        return _WINDOWS_LIBRARIES
-    return ("-lm",) if source == "c" else ()
+        return (*link_flags, *_WINDOWS_LIBRARIES)
+
+    # A shared library must be found again when the program starts.
+    folders = [flag.removeprefix("-L") for flag in link_flags if flag.startswith("-L/")]
+    folders += [os.path.dirname(flag) for flag in link_flags if flag.startswith("/") and ".so" in flag]
+    search_paths = [f"-Wl,-rpath,{folder}" for folder in folders]
+    return (*link_flags, *search_paths, *(("-lm",) if source == "c" else ()))
 
 
 def _make_language(name: str, compiler: str) -> Language:

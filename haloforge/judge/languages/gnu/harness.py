@@ -1,7 +1,7 @@
 """The C and C++ test harness. The tests' main is renamed, and the harness's main calls it.
 
-The answer's macros are undefined before the tests. The harness defines its own `assert`, because the C library's
-calls a function that an answer could replace.
+The answer's macros are undefined before the tests, except those that macros.py allows. The harness defines its own
+`assert`, because the C library's calls a function that an answer could replace.
 """
 
 from __future__ import annotations
@@ -20,20 +20,10 @@ from haloforge.judge.answers.lexing import (
     replace_spans,
 )
 from haloforge.judge.languages.gnu.layout import lay_out
+from haloforge.judge.languages.gnu.macros import KEYWORDS, join_lines, list_changed_macros, list_visible_macros
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
-_DEFINE = re.compile(r"^[ \t]*(?:#|%:|\?\?=)[ \t]*define[ \t]+(\w+)", re.M)
-"""A macro definition. `%:` and `??=` are the digraph and the trigraph of `#`."""
 _INCLUDE_ASSERT = re.compile(r"^[ \t]*#[ \t]*include[ \t]*<(?:assert\.h|cassert)>[ \t]*$", re.M)
-_KEYWORDS = find_identifiers(
-    """alignas alignof and and_eq asm auto bitand bitor bool break case catch char class co_await co_return co_yield
-    compl concept const const_cast consteval constexpr constinit continue decltype default delete do double
-    dynamic_cast else enum explicit export extern false float for friend goto if inline int long mutable namespace
-    new noexcept not not_eq nullptr operator or or_eq private protected public register reinterpret_cast requires
-    restrict return short signed sizeof static static_assert static_cast struct switch template this thread_local
-    throw true try typedef typeid typename union unsigned using virtual void volatile wchar_t while xor xor_eq
-    main assert std syscall"""
-)
 _OVERLOADED = frozenset({"memchr", "strchr", "strstr"})
 """Functions that have two overloads in the C++ library."""
 _PROTOTYPES = {
@@ -75,13 +65,15 @@ class _TooDeep(Exception):
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Join the answer, the tests with their main renamed, and the harness's main. Raises UnsupportedTests."""
     language = "c" if program.language == "c" else "cpp"
-    answer_macros = set(_DEFINE.findall(join_lines(program.code)))
+    answer_macros = list_changed_macros(program.code)
     layout = lay_out(program.code, program.tests, program.task)
     tests, call = _rename_main(layout.tests, secret.name)
     tests = _replace_exits(tests, secret.name)
 
     mask = mask_literals(program.tests, language, directives=True)
-    macros_to_undefine = sorted(answer_macros & (_KEYWORDS | find_identifiers(mask)))
+    visible_macros = list_visible_macros(program.code, program.tests, program.task)
+    words_of_tests = KEYWORDS | find_identifiers(mask_literals(program.tests, language))
+    macros_to_undefine = sorted((answer_macros & words_of_tests) - visible_macros)
     test_functions = {find_function_name(item, "cpp") for item in find_declarations(mask, "cpp")}
     protected = _list_protected_functions(program)
     overloaded = _OVERLOADED if language == "cpp" else set()
@@ -124,11 +116,6 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
 def name_symbols_file(name: str) -> str:
     """Return the name of the file that lists the symbols which the linked program must not define."""
     return f"{name}.symbols"
-
-
-def join_lines(code: str) -> str:
-    """Join lines that end in a backslash, as the preprocessor does."""
-    return re.sub(r"\\\r?\n", "", code)
 
 
 def _list_protected_functions(program: Program) -> frozenset[str]:

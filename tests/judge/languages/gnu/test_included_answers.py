@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
-import tempfile
-from pathlib import Path
-
 import pytest
 
 from haloforge.core.errors import BadInput
@@ -27,17 +23,9 @@ FILES = {
 
 
 @pytest.fixture(scope="module")
-def folder():
-    path = Path(tempfile.mkdtemp())  # sandboxes may not enter pytest's own folders
-    path.chmod(0o755)
-    for name, text in FILES.items():
-        (path / name).write_text(text)
-    yield path
-    shutil.rmtree(path)
-
-
-@pytest.fixture(scope="module")
 def gcc(folder):
+    for name, text in FILES.items():
+        (folder / name).write_text(text)
     verifier = get_verifier("gcc", max_workers=1, mounts=[str(folder)])
     yield verifier
     verifier.cleanup()

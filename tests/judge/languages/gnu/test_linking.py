@@ -1,0 +1,52 @@
+"""The libraries in a row's cflags are linked, and tests that cannot be built blame no answer."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from haloforge.core.errors import BadInput
+from haloforge.judge.tasks.prompts import parse_task
+from haloforge.judge.verifiers import get_verifier
+
+RIGHT = "int postage(int grams) { return grams <= 500 ? 2 : 5; }\n"
+TESTS = "#include <assert.h>\nint weigh(int);\nint main(void) { assert(postage(weigh(3)) == 5); return 0; }\n"
+
+
+@pytest.fixture(scope="module")
+def gcc(folder):
+    (folder / "scale.c").write_text("int weigh(int parcels) { return 250 * parcels; }\n")
+    build = "gcc -fPIC -c scale.c && ar rcs libscale.a scale.o && gcc -shared scale.o -o libshared.so"
+    subprocess.run(build, shell=True, cwd=folder, check=True)
+    verifier = get_verifier("gcc", max_workers=1, mounts=[str(folder)])
+    yield verifier
+    verifier.cleanup()
+
+
+def make_task(tests=TESTS, **fields):
+    return parse_task({"prompt": "Write postage.", "language": "c", "tests": tests, **fields})
+
+
+@pytest.mark.parametrize("flags", ["-L{0} -lscale", "-L {0} -l scale -O2", "{0}/libscale.a", "-L{0} -lshared"])
+def test_a_library_in_cflags_is_linked(gcc, folder, flags):
+    result = gcc.verify(RIGHT, make_task(cflags=f"-fuse-ld=bfd {flags.format(folder)}"))
+    assert result.status == "passed", (result.details, result.error)
+
+
+@pytest.mark.parametrize(
+    ("tests", "fields", "words"),
+    [(TESTS, {}, "undefined.*weigh"), (TESTS.replace("== 5", "== five"), {"time_limit_s": 1}, "five")],
+)
+def test_tests_that_do_not_build_with_the_reference_are_refused(gcc, tests, fields, words):
+    task = make_task(tests, reference=RIGHT, **fields)
+    with pytest.raises(BadInput, match=f"(?s)cannot be built with its reference.*{words}"):
+        gcc.check([task])
+    assert gcc.verify(RIGHT, task).status == "unknown"
+
+
+def test_a_reference_that_is_broken_itself_is_named_and_the_task_stays(gcc, folder, caplog):
+    task = make_task(reference="int postage(int grams) { return absent; }", cflags=f"{folder}/libscale.a")
+    gcc.check([task])
+    assert "the reference solution does not pass" in caplog.text
+    assert gcc.verify(RIGHT, task).status == "passed"

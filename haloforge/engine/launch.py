@@ -194,6 +194,10 @@ def set_environment(scratch: str, settings: EngineSettings) -> Iterator[None]:
 
     if read_package_builds().get("vllm") == "cpu":
         os.environ.update(build_cpu_variables(settings))
+    else:
+        # A forked child cannot use a GPU once its parent has as much as counted them. vLLM forks unless it sees a
+        # context, and so misses that. The engine inherits this variable, and spawns its own workers too.
+        os.environ["VLLM_WORKER_MULTIPROC_METHOD"] = "spawn"
     if settings.sleep_mode == "sleep":
         os.environ.update(limit_pinned_cache())
     os.environ.update(

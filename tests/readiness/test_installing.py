@@ -13,8 +13,10 @@ from importlib import metadata
 import pytest
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
+from packaging.version import Version
 
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.hardware.packages import read_pins
 from haloforge.readiness import installing, uv
 from haloforge.readiness.installing import PackagePlan
 from tests.support.paths import ROOT
@@ -70,6 +72,22 @@ def test_a_package_comes_into_the_python_that_asks_and_only_once(tmp_path):
     assert done.returncode == 0, done.stderr
     assert [line for line in done.stdout.splitlines() if line.startswith("todo:")] == ["todo: tiny==1.0", "todo:"]
     assert "pip installs" in done.stdout
+
+
+@pytest.mark.parametrize("profile", installing.PROFILES)
+def test_an_installer_may_take_each_pinned_build_and_no_other(profile, monkeypatch, tmp_path):
+    pins = read_pins(profile)
+    asked = []
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    monkeypatch.setattr(installing, "find_installers", lambda _: [installing.Installer("pip", (), (), {})])
+    monkeypatch.setattr(installing, "run_first_working", lambda commands: asked.extend(commands[0][1]))
+    installing.apply_plan(installing.plan_packages(profile, pins, {}))
+
+    specifiers = {requirement.name: requirement.specifier for requirement in map(Requirement, asked)}
+    for name, version in pins.items():
+        release = version.partition("+")[0]
+        assert specifiers[name].contains(Version(version), prereleases=True)
+        assert not specifiers[name].contains(Version(f"{release}+other"), prereleases=True)
 
 
 def test_what_breaks_a_profile_is_removed_and_torch_of_another_build_too():

@@ -13,6 +13,8 @@ from haloforge.progress.terminal import exit_on_error, show
 from haloforge.readiness.selftest import SEPARATOR_LINE, STEPS, Steps
 
 Level = Literal["smoke", "standard", "full"]
+REPORT_MINUTES = 45
+"""On a GPU the report starts about ten engines, and the first of them compile kernels for minutes."""
 
 
 def run_test(
@@ -25,7 +27,9 @@ def run_test(
         Path | None,
         typer.Option(help="run the full test with a small public model in each placement, and write a report here"),
     ] = None,
-    minutes: Annotated[float, typer.Option(min=0.1, help="time limit for --report; later steps are skipped")] = 10,
+    minutes: Annotated[
+        float, typer.Option(min=0.1, help="time limit for --report; later steps are skipped")
+    ] = REPORT_MINUTES,
 ) -> None:
     """Test this installation. Exits with 1 if a step fails."""
     if report:
@@ -43,16 +47,16 @@ def run_test(
 def write_report(
     model: Annotated[str | None, typer.Option(help="folder or hub id (a small public model)")] = None,
     output: Annotated[Path, typer.Option(help="the report")] = Path("machine-report.md"),
-    minutes: Annotated[float, typer.Option(min=0.1, help="time limit; later steps are skipped")] = 10,
+    minutes: Annotated[float, typer.Option(min=0.1, help="time limit; later steps are skipped")] = REPORT_MINUTES,
 ) -> None:
-    """Test haloforge on this machine and write a report. Exits with 1 if something does not work."""
+    """Test haloforge on this machine and write a report. Exits with 1 if a part fails or no placement finishes."""
     with exit_on_error(quiet=True):
         from haloforge.readiness import machine_report
 
         if not output.is_dir():  # `machine_report.write_report` rejects a folder itself
             require_own_file(output, lambda file: has_mark(file, "# haloforge on this machine"))
 
-        show(f"this takes up to {minutes:g} minutes")
+        show(f"this takes up to {minutes:g} minutes (--minutes)")
         works = machine_report.write_report(model, output, minutes)
         show(f"report: {output}")
         raise typer.Exit(EXIT_DONE if works else EXIT_FAILURES)

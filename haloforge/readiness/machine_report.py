@@ -40,10 +40,12 @@ QUESTIONS = {
     "attention": "Which kinds of attention can the trainer use, and how quick are they?",
     "step": "Does the tiled loss, which long answers need, agree with whole logits?",
     "training": "How quick is LoRA training, and is packing quicker than padding?",
-    "graphs": "How quick is the engine with graphs, and does it serve the trained LoRA?",
     "eager": "How quick is the engine without graphs?",
+    "graphs": "How quick is the engine with graphs, and does it serve the trained LoRA?",
 }
-"""The report's questions, by the name of their measurement in on_device.py."""
+"""The report's questions by the name of their measurement in on_device.py, the quickest first."""
+PLACEMENT = "Placement"
+TIME_WAS_UP = "the time was up"
 
 
 @dataclass(frozen=True)
@@ -54,9 +56,15 @@ class PartOutcome:
     log: str = ""
     """The output of a part that failed or did not finish."""
 
+    @property
+    def is_answered(self) -> bool:
+        return self.figures.keys().isdisjoint(("failed", "not finished", "not tried"))
+
 
 def write_report(model: str | None, output: Path, minutes: float) -> bool:
-    """Run the parts for at most `minutes` and write the report. Return True if no part failed.
+    """Run the parts for at most `minutes` and write the report. Return whether haloforge is shown to work.
+
+    It is if no part has failed, and a placement has finished.
 
     Args:
         model: a folder or hub id. None: PUBLIC_MODEL.
@@ -77,7 +85,14 @@ def write_report(model: str | None, output: Path, minutes: float) -> bool:
             # Rewrite the report after each part, because the next part may freeze the machine.
             page = "\n".join(format_report(model_label, outcomes))
             write_text(output, redact(page, {model_folder: "model", scratch: "scratch"}) + "\n")
-    return not any("failed" in outcome.figures for outcome in outcomes)
+
+    if any(TIME_WAS_UP in outcome.figures.values() for outcome in outcomes):
+        show(f"the time was up before all was answered: repeat this with --minutes {2 * minutes:g}")
+    has_failed = any("failed" in outcome.figures for outcome in outcomes)
+    has_trained = any(outcome.is_answered and outcome.part.startswith(PLACEMENT) for outcome in outcomes)
+    if not has_trained:
+        show("no placement has finished, so the report does not show that a run works here")
+    return has_trained and not has_failed
 
 
 def find_model_folder(model: str | None) -> tuple[str, str]:
@@ -98,18 +113,18 @@ def find_model_folder(model: str | None) -> tuple[str, str]:
 
 
 def list_parts(model: str, scratch: str) -> Iterator[tuple[str, list[str]]]:
-    """Yield the name of each part, and Python's arguments for it."""
+    """Yield the name of each part, and Python's arguments for it. The placements take longest, so they come last."""
     yield "Do packages, sandbox, compilers and Ray work?", ["haloforge", "test", "--level", "smoke", "--verbose"]
-    for placement in placement_trial.list_placements():
-        yield f"Placement {placement}: sample, train, sync", [placement_trial.__name__, placement, model, scratch]
     for name, question in QUESTIONS.items():
         if name != "graphs" or measure_hardware().gpus:
             yield question, [on_device.__name__, name, model, scratch]
+    for placement in placement_trial.list_placements():
+        yield f"{PLACEMENT} {placement}: sample, train, sync", [placement_trial.__name__, placement, model, scratch]
 
 
 def run_part(part: str, arguments: Sequence[str], deadline: float, token: str) -> PartOutcome:
     if time.monotonic() >= deadline:
-        return PartOutcome(part, {"not tried": "the time was up"})
+        return PartOutcome(part, {"not tried": TIME_WAS_UP})
     start_time = time.monotonic()
     exit_code, output, errors = run_command(["env", f"{token}=1", sys.executable, "-m", *arguments], deadline)
     lines = output.strip().splitlines()
@@ -117,7 +132,7 @@ def run_part(part: str, arguments: Sequence[str], deadline: float, token: str) -
     log = "\n".join([*lines[-LOG_LINES:], *errors.strip().splitlines()[-LOG_LINES:]])
 
     if exit_code is None:
-        return PartOutcome(part, {"not finished": "the time was up", **seconds}, log)
+        return PartOutcome(part, {"not finished": TIME_WAS_UP, **seconds}, log)
     if exit_code:
         failed_steps = [line.strip() for line in lines if "[FAIL]" in line]
         reasons = [*failed_steps, *log.splitlines()[-1:], f"exit code {exit_code}"]  # the most telling first

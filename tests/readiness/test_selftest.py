@@ -134,6 +134,35 @@ def test_the_report_goes_on_after_a_part_fails_and_has_its_log_without_the_users
     assert not any(word in text for word in ("work/", "/ann", "swordfish", tmp_path.name))
 
 
+def test_the_report_asks_its_quick_questions_before_any_placement():
+    parts = [part for part, _ in machine_report.list_parts("", "scratch")]
+    placements = [part for part in parts if part.startswith("Placement")]
+    assert parts[-len(placements) :] == placements
+    assert machine_report.QUESTIONS["memory"] in parts
+
+
+@pytest.mark.parametrize(
+    ("figures", "works", "advises_more_time"),
+    [
+        ({"GiB used": 1}, True, False),
+        ({"not finished": machine_report.TIME_WAS_UP}, False, True),
+        ({"not tried": machine_report.TIME_WAS_UP}, False, True),
+        ({"not tried": "it does not fit"}, False, False),
+    ],
+)
+def test_a_report_in_which_no_placement_has_finished_is_no_success(
+    tmp_path, monkeypatch, capsys, figures, works, advises_more_time
+):
+    def run_part(part, *_):
+        return machine_report.PartOutcome(part, figures if "sample, train, sync" in part else {"passed": ""})
+
+    monkeypatch.setattr(machine_report, "run_part", run_part)
+    monkeypatch.setattr(machine_report, "format_report", lambda *_: ["a page"])
+    monkeypatch.setattr(machine_report, "find_model_folder", lambda _: ("a model", ""))
+    assert machine_report.write_report(None, tmp_path / "report.md", 5) == works
+    assert ("--minutes 10" in capsys.readouterr().out) == advises_more_time
+
+
 @pytest.mark.xdist_group("training")
 def test_the_trial_step_reaches_the_tiled_loss_and_notices_a_wrong_one(tmp_path, monkeypatch):
     from haloforge.core.errors import RunStopped

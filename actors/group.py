@@ -24,6 +24,7 @@ from haloforge.engine.settings import EngineSettings, serves_adapters
 from haloforge.engine.sync_check import check_tensors
 from haloforge.hardware.budgets import MAX_ENGINE_GPU_SHARE, GpuPlan
 from haloforge.hardware.devices import GIB, NO_GPU_ENVIRONMENT
+from haloforge.hardware.needs import TRAINER_RUNTIME_BYTES
 from haloforge.hardware.sizing import compute_step_tokens
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.metadata import read_adapter_shape, read_context_length
@@ -179,7 +180,7 @@ def create_trainer(start: StartPoint, plan: ClusterPlan, base: str) -> RayTraine
         config,
         start.base_dir,
         threads_per_rank,
-        plan.gpus.trainer_bytes,
+        compute_allocator_limit(plan),
         merged=not sends_adapters,
         images=bool(plan.images),
     )
@@ -195,6 +196,14 @@ def create_trainer(start: StartPoint, plan: ClusterPlan, base: str) -> RayTraine
         ranks=config.training.ranks,
         keeps_base=plan.gpus.sleep_mode == "sleep" and not plan.gpus.unified,
     )
+
+
+def compute_allocator_limit(plan: ClusterPlan) -> int | None:
+    """Return the limit for torch's allocator in the trainer: the user's, or else the plan's without the runtime."""
+    limit = plan.gpus.trainer_bytes
+    if limit is None or plan.config.placement.trainer_memory_gib:
+        return limit
+    return limit - TRAINER_RUNTIME_BYTES
 
 
 def create_verifier_pool(plan: ClusterPlan) -> VerifierPool:

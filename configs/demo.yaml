@@ -13,7 +13,6 @@ generation:
   temperature: 1.0
   max_new_tokens: 64
   max_model_len: 128
-  batch_size: 32
   kv_cache_gib: 0.25
 
 lora:

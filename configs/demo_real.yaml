@@ -17,7 +17,6 @@ generation:
   temperature: 0.8
   max_new_tokens: 96
   stop: ["\n```\n"]  # this model goes on to explain its code
-  batch_size: 16
   kv_cache_gib: 1.25
 
 training:

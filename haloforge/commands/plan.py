@@ -216,7 +216,8 @@ def list_memory_parts(need: MemoryNeeds, cache: int, on_gpu: bool = True) -> lis
         ("logits", 0, need.logits, "of one training step, or of scoring"),
     ]
     if on_gpu:
-        rows.append(("runtime", ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES, "context, graphs and allocator"))
+        trainer_runtime = TRAINER_RUNTIME_BYTES + need.allocator_cache
+        rows.append(("runtime", ENGINE_RUNTIME_BYTES, trainer_runtime, "context, graphs and the allocator's cache"))
     return [dict(zip(PART_FIELDS, row, strict=True)) for row in rows]
 
 

@@ -16,7 +16,9 @@ from haloforge.model.shape import StepKind, read_model_shape
 ENGINE_RUNTIME_BYTES = int(1.5 * GIB)
 """An engine's runtime context and captured graphs, which stay on the GPU while it sleeps."""
 TRAINER_RUNTIME_BYTES = 1 * GIB
-"""The trainer's runtime context and allocator, which stay on the GPU while its weights are in RAM."""
+"""The trainer's runtime context. It lies outside torch's allocator, and stays on the GPU while the trainer sleeps."""
+MIN_ALLOCATOR_CACHE_BYTES = GIB // 2
+"""What torch's allocator holds on a GPU beside any model's tensors: workspaces, and partly used blocks."""
 STEP_TOKENS = 8192
 """The default number of tokens in one step of an engine on a GPU."""
 ENGINE_LOGIT_ROWS = 1024
@@ -76,6 +78,8 @@ class MemoryNeeds:
     """The activations of one training step."""
     logits: int = 0
     """The logits of one training step, with their gradient."""
+    allocator_cache: int = 0
+    """What torch's allocator holds on a GPU beyond the trainer's live tensors."""
     trainer_headroom: int = 0
     """Extra memory that the trainer can use for whole passes without gradient checkpointing."""
     sample_bytes: int = 0
@@ -115,7 +119,8 @@ class MemoryNeeds:
 
     @property
     def trainer(self) -> int:
-        return TRAINER_RUNTIME_BYTES + self.base + self.adapter + self.activations + self.logits
+        tensors = self.base + self.adapter + self.activations + self.logits
+        return tensors + self.allocator_cache + TRAINER_RUNTIME_BYTES
 
 
 def classify_gpu_step(method: Method, bytes_per_weight: int, has_dropout: bool) -> StepKind:
@@ -175,6 +180,9 @@ def estimate_memory_needs(
     # Samples with images never get the tiled loss.
     dense_logits = MAX_DENSE_LOGITS_ON_GPU if trains_on_gpu and not prompts.has_images else MAX_DENSE_LOGITS
     loss_bytes = LOGIT_BYTES * min(tokens * shape.vocabulary, dense_logits)
+    logits = max(loss_bytes, scoring_bytes)
+    # The allocator keeps freed blocks, and cannot use them for larger tensors. Those of the logits are the largest.
+    allocator_cache = MIN_ALLOCATOR_CACHE_BYTES + logits if trains_on_gpu else 0
 
     # The KV cache of a usual sample, of the longest, and of a running request, which has half of its answer.
     def lay_out_cache(length: int) -> tuple[int, int]:
@@ -208,7 +216,8 @@ def estimate_memory_needs(
         base=TRAINED_WEIGHT_BYTES[method] * parameters if method in TRAINED_WEIGHT_BYTES else frozen_bytes,
         adapter=24 * adapter_parameters,
         activations=activations,
-        logits=max(loss_bytes, scoring_bytes),
+        logits=logits,
+        allocator_cache=allocator_cache,
         trainer_headroom=max(0, full_pass_activations - activations),
         sample_bytes=block_bytes * blocks // cache_shards,
         longest_sample_bytes=block_bytes * longest_blocks // cache_shards,

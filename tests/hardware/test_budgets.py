@@ -168,6 +168,9 @@ def test_a_models_need_is_counted_from_its_files(tmp_path):
     assert found.base == 4 * 64064
     assert found.logits == 2000 * 1000 * 12
     assert found.trainer == found.base + found.adapter + found.activations + found.logits + TRAINER_RUNTIME_BYTES
+    on_gpu = asked(trains_on_gpu=True)
+    tensors = on_gpu.base + on_gpu.adapter + on_gpu.activations + on_gpu.logits
+    assert on_gpu.trainer - tensors - TRAINER_RUNTIME_BYTES == on_gpu.allocator_cache > 0
     assert asked(checkpointing=True).trainer < found.trainer
     assert asked(batch_size=40).activations == 2 * found.activations
 

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from haloforge.actors.group import compute_allocator_limit
 from haloforge.commands.plan import parse_gpu, show_plan
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.hardware.budgets import NotEnoughMemory
@@ -18,9 +19,11 @@ from haloforge.hardware.measuring import HardwareBudget
 from haloforge.hardware.needs import PromptSizes
 from haloforge.hardware.sft_sizing import require_trainer_memory
 from haloforge.hardware.sizing import Sizing
+from haloforge.jobs.raft import resolve_config
 from haloforge.model.known import find_known_model
 from haloforge.readiness.fit import recommend_models
 from tests.support.cards import CARDS, PROMPT, SAMPLE, describe_device, list_family, plan_run
+from tests.support.paths import ROOT
 
 FAMILIES = ("qwen2.5-coder", "deepseek-coder", "starcoder2", "llama", "qwen3", "gemma", "gpt-oss", "qwen3.5")
 
@@ -185,3 +188,20 @@ def test_a_batch_size_that_wastes_the_gpu_is_named_with_its_cost(caplog, typed, 
         show_plan(RaftConfig.model_validate({"model": folder, **settings}), [parse_gpu("halo,104,unified")])
     assert ("generation.batch_size" in caplog.text) == warns
     assert ("32 requests at once, but it has room for 256, so sampling takes up to 8 times" in caplog.text) == warns
+
+
+@pytest.mark.parametrize("file", sorted((ROOT / "configs").glob("demo*.yaml")), ids=lambda file: file.name)
+def test_on_a_gpu_no_demo_warns_of_its_own_settings(file):
+    gpu = CARDS["24 GB"]
+    config = apply_device_formats(resolve_config(file.name, {}).config, describe_device(gpu), describe_device(gpu))
+    with find_known_model("qwen2.5-coder", "0.5b").folder() as model:
+        assert Sizing(config, model, 32, [gpu]).explain_small_batch() is None
+
+
+def test_the_trainers_context_and_allocator_together_stay_within_its_planned_memory():
+    model = find_known_model("qwen2.5-coder", "7b")
+    _, _, planned = plan_run(model, CARDS["80 GB"])
+    assert compute_allocator_limit(planned) == planned.gpus.trainer_bytes - GIB
+
+    _, _, configured = plan_run(model, CARDS["80 GB"], placement={"trainer_memory_gib": 30})
+    assert compute_allocator_limit(configured) == 30 * GIB

@@ -21,7 +21,7 @@ import ray
 from haloforge.actors.calls import STATUS_GROUP, await_result, describe_gpus, describe_process
 from haloforge.actors.cluster import check_code
 from haloforge.actors.folders import FileChunk, IncomingFolder, read_folder
-from haloforge.core.errors import RunStopped
+from haloforge.core.errors import RunStopped, lose_process_on_error
 from haloforge.core.files import stop_on_write_error
 from haloforge.core.fingerprints import has_fingerprint
 from haloforge.core.records import TrainingExample
@@ -142,10 +142,12 @@ class TrainerActor:
         return str(output_dir)
 
     def sleep(self, keeps_base: bool) -> None:
-        offload.sleep(self._trainer, self._host_weights if keeps_base else None)
+        with lose_process_on_error("the trainer could not leave the GPU"):
+            offload.sleep(self._trainer, self._host_weights if keeps_base else None)
 
     def wake(self) -> None:
-        offload.wake(self._trainer)
+        with lose_process_on_error("the trainer could not take the GPU back"):
+            offload.wake(self._trainer)
 
     def _add_advice(self, error: TrainingOutOfMemory, prompt_tokens: int) -> RunStopped:
         max_new_tokens = error.fits - prompt_tokens

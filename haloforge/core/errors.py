@@ -16,6 +16,9 @@ survives pickling and therefore Ray.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from haloforge.core.secrecy import hide_secrets
 
 EXIT_DONE = 0
@@ -61,6 +64,16 @@ class LossNotFinite(RunStopped):
 
 class SandboxFault(HaloforgeError):
     pass
+
+
+@contextmanager
+def lose_process_on_error(failure: str) -> Iterator[None]:
+    """Turn any error into ProcessLost, for work that leaves its process useless if it fails halfway."""
+    try:
+        yield
+    except Exception as e:
+        cause = e if isinstance(e, HaloforgeError) else repr(e)
+        raise ProcessLost(f"{failure}: {cause}") from e
 
 
 def find_first_error(error: BaseException) -> BaseException:

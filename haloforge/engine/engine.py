@@ -23,7 +23,7 @@ from multiprocessing import active_children
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
-from haloforge.core.errors import BadInput, ProcessLost, RunStopped
+from haloforge.core.errors import BadInput, ProcessLost, RunStopped, lose_process_on_error
 from haloforge.core.records import ImageFile, Sample, SampleRequest, Seen, TrainingExample
 from haloforge.engine import output, vllm_internals
 from haloforge.engine.graph_failures import GraphFailure
@@ -250,14 +250,19 @@ class VllmEngine:
             self._scratch = None
 
     async def sleep(self) -> None:
-        """Free the GPU's memory until `wake`. Running requests finish first, and new ones are refused."""
+        """Free the GPU's memory until `wake`. Running requests finish first, and new ones are refused.
+
+        Raises:
+            ProcessLost: for any error, as `wake` does.
+        """
         if self.settings.sleep_mode == "no" or self.sleeping:
             return
         await self._refuse_requests()
-        if self.settings.sleep_mode == "sleep":
-            await self._await_alive(self._engine.sleep(level=1))
-        else:
-            self._shut_down()
+        with lose_process_on_error("the engine could not sleep, which it need not with placement: restart"):
+            if self.settings.sleep_mode == "sleep":
+                await self._await_alive(self._engine.sleep(level=1))
+            else:
+                self._shut_down()
 
     async def _refuse_requests(self) -> None:
         """Refuse new requests, and wait for the running ones to finish."""
@@ -266,13 +271,19 @@ class VllmEngine:
             await self._changed.wait_for(lambda: not self._in_flight.total())
 
     async def wake(self) -> None:
-        """Resume after `sleep`, serving the same adapter."""
+        """Resume after `sleep`, serving the same adapter.
+
+        Raises:
+            ProcessLost: for any error. Most likely another program has taken memory meanwhile, and a restart of the
+                run plans with what is left.
+        """
         if not self.sleeping:
             return
-        if self.settings.sleep_mode == "sleep":
-            await self._await_alive(self._engine.wake_up())
-        else:
-            await self._restart()
+        with lose_process_on_error("the engine could not take the GPU back"):
+            if self.settings.sleep_mode == "sleep":
+                await self._await_alive(self._engine.wake_up())
+            else:
+                await self._restart()
         self.sleeping = False
 
     async def _restart(self) -> None:

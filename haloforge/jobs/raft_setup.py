@@ -28,7 +28,7 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.changed_reward import store_identity
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.stopping import count_cycles
-from haloforge.run.loop.update_planning import decide_update_size
+from haloforge.run.loop.update_planning import decide_update_size, keep_update_size
 from haloforge.run.reports.curves import Curves
 from haloforge.run.reports.overview import Overview, PinnedLine
 from haloforge.run.reports.tracking import start_trackers
@@ -52,6 +52,7 @@ async def set_up_run(
     """Place and start generator, verifiers and trainer, and yield the run that they make up."""
     sheet.book_remainder("start")
     folder.load()  # after a restart, discard any state that was not saved
+    config = keep_update_size(config, folder)
     progress_file = ProgressFile(folder.path)
     progress_file.facts["launch"] = asdict(read_launch())
     listeners = (progress_file, Curves(folder.path), *start_trackers(config, folder.path))
@@ -126,6 +127,7 @@ async def set_up_run(
             start_adapter=adapter,
             merged=not takes_adapters(start, plan),
             overlaps=plan.overlaps,
+            restarts_engine=plan.gpus.sleep_mode == "restart",
             deadline=deadline,
             control_of=prepared.control_of,
             cache=stack.enter_context(closing(open_run_cache(config, actors.verifier.fingerprints))),

@@ -21,7 +21,7 @@ from haloforge.core import errors
 from haloforge.model.metadata import read_json_object
 from haloforge.processes.children import run_child
 from haloforge.progress.listeners import LOG_FILE, PROGRESS_FILE, RESTART_NOTICE, format_duration, log_to_file
-from haloforge.progress.stages import ProgressListener, Stage
+from haloforge.progress.stages import ENGINE_START, ProgressListener, Stage
 
 log = logging.getLogger("haloforge")
 _T = TypeVar("_T")
@@ -202,7 +202,7 @@ class RunWatch(ProgressListener):
             self._position = position
             self._moved_at = now
             self._is_starting = name.startswith("start ")
-            if self._is_starting:
+            if self._is_starting and name != ENGINE_START:  # new actors, whose pauses are yet to be observed
                 self._cycles.clear()
             elif stage.get("cycle") is not None:
                 self._cycles.add(stage["cycle"])

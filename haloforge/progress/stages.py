@@ -14,6 +14,9 @@ from typing import Any
 
 from haloforge.core.records import SCORED
 
+ENGINE_START = "start engine"
+"""The stage in which a run with `placement: restart` starts its engine again."""
+
 
 @dataclass
 class Stage:

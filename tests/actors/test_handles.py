@@ -13,6 +13,7 @@ import pytest
 
 from haloforge.actors import generator, sft, trainer
 from haloforge.actors.cluster import Cluster, Node, pin_to_node
+from haloforge.core.errors import ProcessLost
 from haloforge.engine.settings import EngineSettings
 from haloforge.processes import leash
 from haloforge.trainer.plan import CyclePart, UpdatePlan
@@ -163,3 +164,15 @@ def test_an_adapter_reaches_the_engine_without_the_optimizers_state(tmp_path, mo
 def test_the_calls_of_a_joining_node_are_hidden_only_in_a_cluster_that_hides_its_own():
     clusters = (Cluster("n", "", None, (replace(NODE, shows_calls=shows),)) for shows in (False, True))
     assert [pin_to_node(one.adopt(NODE))["enable_task_events"] for one in clusters] == [False, True]
+
+
+@pytest.mark.parametrize(("turn", "arguments"), [("sleep", (False,)), ("wake", ())])
+def test_whatever_fails_while_the_trainer_moves_the_run_may_restart(monkeypatch, turn, arguments):
+    def fail(*_):
+        raise MemoryError("no room")
+
+    actor = trainer.TrainerActor(TrainerSettings("model"))
+    actor._trainer = None
+    monkeypatch.setattr(trainer.offload, turn, fail)
+    with pytest.raises(ProcessLost, match="no room"):
+        getattr(actor, turn)(*arguments)

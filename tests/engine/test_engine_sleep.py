@@ -182,6 +182,24 @@ def test_no_call_waits_for_an_engine_that_has_died(make, tmp_path, monkeypatch, 
         asyncio.run(asyncio.wait_for(play(), 60))
 
 
+@pytest.mark.parametrize("error", [Exception("CUDART error: out of memory"), KeyError("anything"), BadInput("no room")])
+@pytest.mark.parametrize(("sleep_mode", "failing"), [("sleep", "sleep"), ("sleep", "wake_up"), ("restart", "start")])
+def test_whatever_fails_in_sleeping_or_waking_the_run_may_restart(make, sleep_mode, failing, error):
+    engine = make(sleep_mode=sleep_mode)
+
+    async def fail(**_):
+        raise error
+
+    async def play():
+        await engine.start()
+        setattr(engine if failing == "start" else engine._engine, failing, fail)
+        await engine.sleep()
+        await engine.wake()
+
+    with pytest.raises(ProcessLost, match=error.args[0]):
+        asyncio.run(play())
+
+
 def test_the_last_error_of_a_process_is_quoted_and_not_the_one_that_points_to_it(tmp_path):
     with output.redirect_output(tmp_path / "output"):
         os.system(

@@ -24,7 +24,7 @@ from haloforge.jobs.ray_session import start_job
 from haloforge.processes import children
 from haloforge.progress import listeners
 from haloforge.progress.listeners import ProgressFile
-from haloforge.progress.stages import Stage
+from haloforge.progress.stages import ENGINE_START, Stage
 from tests.support.fake_runs import make_run, play, results
 from tests.support.in_sandboxes import wait_until
 from tests.support.processes import alive
@@ -143,6 +143,19 @@ def test_a_try_gets_half_an_hour_until_a_whole_cycle_has_shown_what_is_usual(tmp
     now += limit - 1
     assert not watch.hangs(7)
     now += 2
+    assert watch.hangs(7)
+
+
+def test_an_engine_may_take_long_to_start_in_each_cycle_and_a_hang_between_is_still_noticed_soon(tmp_path):
+    now = 0
+    watch = restarts.RunWatch(tmp_path, lambda: now)
+    for cycle in range(4):
+        for stage, seconds in (({"name": ENGINE_START}, 4000), ({"name": "train", "cycle": cycle}, 1)):
+            (tmp_path / "progress.json").write_text(json.dumps({"pid": 7, "stage": stage}))
+            assert not watch.hangs(7)
+            now += seconds
+            assert not watch.hangs(7)
+    now += 120
     assert watch.hangs(7)
 
 

@@ -183,6 +183,21 @@ def test_the_loop_tells_every_stage_with_its_counts(tmp_path):
     ]  # fmt: skip
 
 
+def test_an_engine_that_starts_again_is_shown_as_that_and_not_as_training(tmp_path):
+    heard = Told()
+    shown_while_waking = []
+
+    class Restarting(FakeGenerator):
+        async def wake(self):
+            shown_while_waking.append([said[:2] for said in heard.said[-2:]])
+
+    run = make_run(tmp_path / "run", Restarting(), num_cycles=1)
+    run.progress = heard
+    run.restarts_engine = True
+    play(run)
+    assert shown_while_waking[-1] == [("end", "train"), ("begin", "start engine")]
+
+
 def test_a_resumed_stage_begins_with_what_is_there(tmp_path):
     generator = FakeGenerator()
     generator.fail_after = 12 + 21  # the evaluation's, then some of the cycle's

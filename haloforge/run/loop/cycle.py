@@ -181,6 +181,9 @@ class Cycle:
         stage = self._monitor.make_stage("train", self.number, unit="steps")
         self.stage = self._progress_stack.enter_context(self._monitor.progress.during(stage))
 
+    def end_training_stage(self) -> None:
+        self._progress_stack.close()
+
     def show_trained(self, share_of_update: float) -> None:
         """In an SFT epoch, show the progress of training, because the references are verified almost at once."""
         if self.is_sft:

@@ -64,6 +64,8 @@ class RaftRun:
     """The generator is given full models, because it cannot serve this run's weights as an adapter."""
     overlaps: bool = False
     """Generator and trainer can work at the same time, so an update is generated while the previous one trains."""
+    restarts_engine: bool = False
+    """The generator ends its engine for each of the trainer's turns."""
     deadline: Deadline | None = None
     """No update is started unless it and the final evaluations are expected to end before this."""
     cache: VerdictCache = field(default_factory=VerdictCache)
@@ -105,7 +107,14 @@ class RaftRun:
     def weights(self) -> WeightSync:
         engines = self.engines or [self.generator]
         return WeightSync(
-            self.generator, engines, self.trainer, self.training_prompts, self.folder, self.monitor, self.start_adapter
+            self.generator,
+            engines,
+            self.trainer,
+            self.training_prompts,
+            self.folder,
+            self.monitor,
+            self.start_adapter,
+            self.restarts_engine,
         )
 
     @cached_property

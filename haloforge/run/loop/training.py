@@ -171,6 +171,8 @@ class Training:
             self.folder.statistics["run"]["broken_by"] = "the loss is not finite"
             self.folder.save()
             raise LossNotFinite(f"{e}. {cycle.describe_fallback(cycle.newest_adapter)}") from e
+        if not part:
+            cycle.end_training_stage()
 
         if raft.restart_each_cycle:  # the sync check compares the new adapter with the one that was served until now
             await self.trainer.restore(into, cycle.initial_adapter)

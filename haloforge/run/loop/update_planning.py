@@ -156,6 +156,16 @@ def _count_update_prompts(config: RaftConfig, prompts: int, gpu_engines: int, ov
     return max(DEFAULT_UPDATE_SIZE, for_recipe, for_full_batch, for_overlap)
 
 
+def keep_update_size(config: RaftConfig, folder: RunFolder) -> RaftConfig:
+    """Return the config with the update size that the run began with, if it has begun.
+
+    A restart plans for the memory that is free by then. The stored samples belong to updates of the first size.
+    """
+    if "identity" not in folder.statistics["run"]:
+        return config
+    return config.with_values({"raft.prompts_per_update": read_update_size(folder.path)})
+
+
 def read_update_size(folder: Path) -> int | Literal["all"]:
     """Read `raft.prompts_per_update` from a run folder."""
     identity = RunFolder.read(folder).statistics["run"].get("identity", {})

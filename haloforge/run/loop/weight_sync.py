@@ -21,7 +21,7 @@ import math
 import shutil
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -38,6 +38,7 @@ from haloforge.engine.sync_check import (
     compute_noise_margin,
     rms_difference,
 )
+from haloforge.progress.stages import ENGINE_START, Stage
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.loop.monitor import Monitor
@@ -85,6 +86,8 @@ class WeightSync:
     folder: RunFolder
     monitor: Monitor
     start_adapter: Path | None
+    restarts_engine: bool = False
+    """The generator ends its engine for the trainer's turn, and starts a new one afterwards."""
     _served: _Served = field(default_factory=_Served)
     _in_use: asyncio.Lock = field(default_factory=asyncio.Lock)
     _keeps_gpu: bool = False
@@ -111,7 +114,7 @@ class WeightSync:
 
     @asynccontextmanager
     async def trainers_turn(self, keeps_gpu: bool = False) -> AsyncIterator[None]:
-        """Let the trainer work while the generator sleeps. An error ends the run, so nothing is switched back then.
+        """Let the trainer work while the generator sleeps. An error ends both, so nothing is switched back then.
 
         Args:
             keeps_gpu: the trainer's next turn follows, so the generator is woken only if something needs it before.
@@ -134,7 +137,9 @@ class WeightSync:
             await self._switch_to_generator()
 
     async def _switch_to_generator(self) -> None:
-        with self.monitor.sheet.spend("swap"):
+        # An engine's start takes minutes, so the user and the watchdog must know what they are waiting for.
+        shown = self.monitor.progress.during(Stage(ENGINE_START)) if self.restarts_engine else nullcontext()
+        with shown, self.monitor.sheet.spend("swap"):
             await self.trainer.sleep()
             await self.generator.wake()
 

@@ -12,7 +12,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import LossNotFinite
 from haloforge.run.folders.statistics import CycleEntry, UpdateEntry
 from haloforge.run.loop.forecast import forecast
-from haloforge.run.loop.update_planning import decide_update_size
+from haloforge.run.loop.update_planning import decide_update_size, keep_update_size
 from haloforge.run.reports.report import compare_with_control
 from haloforge.run.reports.tables import markdown
 from tests.support.fake_runs import TRAINED, Following, make_run, make_small, play, read_updates, results
@@ -268,3 +268,15 @@ def test_prompts_are_counted_by_how_often_they_are_solved(tmp_path):
     statistics = play(run)
     assert statistics["cycles"][1]["outcomes"] == {"always": 40, "sometimes": 30, "never": 50}
     assert "| 40/30/50 |" in markdown(statistics)
+
+
+@pytest.mark.parametrize("size", [12, "all"])
+def test_a_restart_with_less_memory_keeps_the_update_size_that_the_run_began_with(tmp_path, size):
+    folder = make_run(tmp_path / "run").folder
+    config = RaftConfig()
+    assert keep_update_size(config, folder).raft.prompts_per_update == "auto"
+
+    folder.statistics["run"]["identity"] = {"raft": {"prompts_per_update": size}}
+    folder.save()
+    restarted = decide_update_size(keep_update_size(config, folder), 500, False, None, gpu_engines=1)
+    assert restarted.raft.prompts_per_update == size

@@ -97,7 +97,7 @@ hostile: setup         ## every attack of tests/hostile, at each sandbox level, 
 	$(PYTEST) tests/judge/sandbox/test_hostile.py tests/judge/sandbox/test_calls.py tests/judge/verifiers/projects/test_hacks.py
 
 chaos: setup           ## check that runs which lose processes, hosts or their disk end unharmed
-	$(RUN) -m pytest -s tests/end_to_end/test_chaos.py tests/end_to_end/test_chaos_hosts.py
+	$(RUN) -m pytest -s tests/end_to_end/test_chaos*.py
 
 bench-verify: setup    ## CPU time of verdicts in C, C++, Python, JavaScript and Java
 	$(RUN) -m benchmarks.bench_verify

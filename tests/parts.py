@@ -27,14 +27,21 @@ PARTS = {
     "conformance": ("test_conformance.py",),
     "models": ("engine", "model", "trainer"),
     "rehearsals": ("rehearsals",),
+    "card": ("rehearsals/card",),
+    "card-report": ("rehearsals/card/test_report.py",),
+    "card-memory": ("rehearsals/card/test_large_model.py", "rehearsals/card/test_trainer_memory.py"),
+    "card-faults": ("rehearsals/card/test_accidents.py", "rehearsals/card/test_engine.py"),
     "families": ("end_to_end/test_families.py",),
-    "runs": ("end_to_end", "benchmark"),
+    "runs": ("end_to_end",),
+    "benchmark": ("benchmark",),
     "chaos": ("end_to_end/test_chaos.py",),
+    "chaos-driver": ("end_to_end/test_chaos_driver.py",),
     "hosts": ("end_to_end/test_chaos_hosts.py", "end_to_end/test_project_hosts.py", "end_to_end/test_two_hosts.py"),
     "docs": ("docs",),
     "vision": ("demo/vision", "model/test_vision.py"),
     "public-models": ("export", "rewards"),
-    "projects": ("data/mining", "improve"),
+    "mining": ("data/mining",),
+    "projects": ("improve",),
 }
 """Paths in tests/. A test belongs to the part that names the longest beginning of its path, so each is in one."""
 RECORDS = ROOT / "build/test-all"

@@ -7,7 +7,7 @@ import ast
 from tests.support.paths import ROOT
 
 TESTS = ROOT / "tests"
-NOT_OF_A_PACKAGE = {"benchmarks", "docs", "end_to_end", "rehearsals", "toolbox"}
+NOT_OF_A_PACKAGE = {"benchmarks", "docs", "end_to_end", "rehearsals", "rehearsals/card", "toolbox"}
 
 
 def test_each_folder_of_tests_is_named_as_a_package():

@@ -13,8 +13,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [commands, verifiers, sandbox, conformance, models, families, runs, chaos, hosts, docs, vision,
-               public-models, projects, rehearsals]
+        part: [commands, verifiers, sandbox, conformance, models, families, runs, benchmark, chaos, chaos-driver, hosts,
+               docs, vision, public-models, mining, projects, rehearsals, card, card-report, card-memory, card-faults]
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:

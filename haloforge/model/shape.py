@@ -219,7 +219,7 @@ def _measure_state(config: Mapping[str, Any]) -> int:
 
 
 _TRACED_TYPES = {"llama": 4, "mistral": 4, "qwen2": 4, "qwen3": 8}
-"""By model type: the traced bytes that a layer keeps per query and key dimension (tests/rehearsals/test_memory.py)."""
+"""By model type: the bytes that a layer keeps per query and key dimension (tests/rehearsals/card checks them)."""
 _FULL_ATTENTION_INTERVALS = {"gemma2": 2, "gemma3": 6, "gemma3_text": 6, "gemma4": 6, "gpt_oss": 2}
 _WITHOUT_GATE = {"falcon", "gpt2", "gpt_bigcode", "gpt_neo", "gpt_neox", "gptj", "opt", "phi", "starcoder2"}
 EXPERT_COUNT_KEYS = ("num_experts", "num_local_experts", "n_routed_experts")

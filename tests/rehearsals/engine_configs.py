@@ -1,4 +1,7 @@
-"""Has vLLM configure an engine for each family's recommended model in each placement. Takes `cuda` or `rocm`."""
+"""Has vLLM configure an engine for each family's recommended model in each placement.
+
+Takes `rocm`, or on the stand-in card `cuda`.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from haloforge.hardware.devices import GIB
 from haloforge.hardware.measuring import HardwareBudget
 from haloforge.model.known import read_families
 from haloforge.readiness.fit import recommend_models
-from tests.rehearsals.platforms import pose_as
+from tests.rehearsals.rocm_platform import pose_as_strix_halo
 from tests.support.cards import CARDS, describe_device, list_family, plan_run
 
 LARGE = {"name": "large card", "total_bytes": 288 * GIB, "free_bytes": 287 * GIB, "unified": False}
@@ -70,12 +73,13 @@ def list_cases(platform: str):
 
 
 def main(platform: str) -> None:
-    pose_as(platform)
+    if platform == "rocm":
+        pose_as_strix_halo()
     from vllm.config import vllm as vllm_config
     from vllm.model_executor.models import registry
 
     vllm_config.HAS_TRITON = True
-    registry._run_in_subprocess = lambda inspect: inspect()  # a new process would be on the CPU platform
+    registry._run_in_subprocess = lambda inspect: inspect()  # a new process would not pose as ROCm
     found = [
         {
             **{"family": model.family, "model": model.name, "placement": placement},

@@ -1,6 +1,7 @@
-"""Compiles the Triton kernels of Qwen2.5-Coder-7B to a GPU's machine code, and launches none. Takes a key of TARGETS.
+"""Compiles the Triton kernels of Qwen2.5-Coder-7B to a GPU's machine code, and launches none.
 
-The libraries' own launch code is called, so that it chooses the block sizes.
+Takes `rocm`, or on the stand-in card `cuda`. The libraries' own launch code is called, so that it chooses the
+block sizes.
 """
 
 from __future__ import annotations
@@ -13,10 +14,8 @@ from types import SimpleNamespace
 import torch
 
 from haloforge.model.known import find_known_model
-from tests.rehearsals.platforms import pose_as
+from tests.rehearsals.rocm_platform import pose_as_strix_halo
 
-TARGETS = {"gfx1151": ("rocm", "hip", "gfx1151"), "sm_89": ("cuda", "cuda", 89)}
-"""vLLM's platform, and Triton's backend and architecture."""
 SHAPE = find_known_model("qwen2.5-coder", "7b").shape
 RANK, ADAPTERS = 16, 2
 
@@ -90,26 +89,41 @@ def call_loss() -> None:
     found[0].sum().backward()
 
 
-def main(target: str) -> None:
+def target_strix_halo() -> None:
     import triton
     from triton.backends.compiler import GPUTarget
 
-    platform, backend, architecture = TARGETS[target]
     fake_driver = SimpleNamespace(
         get_current_device=lambda: 0,
         get_current_stream=lambda _: 0,
-        get_current_target=lambda: GPUTarget(backend, architecture, 32),
+        get_current_target=lambda: GPUTarget("hip", "gfx1151", 32),
     )
     triton.runtime.driver.set_active(fake_driver)
+    pose_as_strix_halo()
+
+
+def target_real_card() -> None:
+    """Take back the stand-in's compiler for the host."""
+    from triton.backends.nvidia.compiler import CUDABackend
+
+    CUDABackend.add_stages = CUDABackend.add_stages.__wrapped__
+
+
+def main(platform: str) -> None:
+    import triton
+
     run, compiled = triton.JITFunction.run, {}
 
     def compile_only(function, *args, **kwargs):
         kernel = run(function, *args, **kwargs | {"warmup": True})
-        code = kernel.asm["hsaco" if backend == "hip" else "cubin"]
+        code = kernel.asm["hsaco" if platform == "rocm" else "cubin"]
         compiled[kernel.hash] = {"name": kernel.name, "shared bytes": kernel.metadata.shared, "begins": code[:4].hex()}
 
     triton.JITFunction.run = compile_only
-    pose_as(platform)
+    if platform == "rocm":
+        target_strix_halo()
+    else:
+        target_real_card()
     for call in (call_lora, call_attention, call_sampler, call_loss):
         call()
     Path("found.json").write_text(json.dumps(list(compiled.values())))

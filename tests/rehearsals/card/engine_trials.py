@@ -1,19 +1,13 @@
-"""Runs our engine on the model runner that vLLM uses on GPUs, with a tiny model and Triton's interpreter.
-
-The runner, its sampler, chunked prefill and the LoRA kernels are those of a GPU. Attention and linear layers are the
-CPU's. The interpreter has no bfloat16, so the engine works in float16.
-"""
+"""Puts our engine through syncs and planted faults, on the stand-in card. Writes what happened to found.json."""
 
 from __future__ import annotations
 
 import asyncio
 import json
-import multiprocessing
 import os
 import signal
 import time
 from pathlib import Path
-from types import SimpleNamespace
 
 from haloforge.core.errors import RunStopped
 from haloforge.core.records import SampleRequest, Task, TrainingExample
@@ -28,55 +22,35 @@ from tests.support.fakes import FakeTrainer
 from tests.support.tiny_models import build_adapter, build_model
 
 CRASHING_MODEL = "crashing-model"
-DECODES_WITHOUT_ADAPTER = multiprocessing.get_context("fork").Event()
-
-
-def select_gpu_runner() -> None:
-    os.environ.update(TRITON_INTERPRET="1", VLLM_ENABLE_V1_MULTIPROCESSING="0", TORCHDYNAMO_DISABLE="1")
-    from triton.backends import backends
-
-    backends["cpu"] = SimpleNamespace(driver=None, compiler=None)  # vLLM's CPU build keeps Triton only with this
-    import vllm.triton_utils  # noqa: F401
-
-    del backends["cpu"]
-    from vllm.lora.ops.triton_ops import lora_shrink_op
-    from vllm.model_executor.models import registry
-    from vllm.platforms import current_platform
-
-    registry._run_in_subprocess = lambda inspect: inspect()  # saves importing vLLM again
-    wrapper, choose_blocks = "vllm.lora.punica_wrapper.punica_gpu.PunicaWrapperGPU", lora_shrink_op.get_lora_op_configs
-    type(current_platform).get_punica_wrapper = staticmethod(lambda: wrapper)
-    lora_shrink_op.get_lora_op_configs = lambda *a, **k: choose_blocks(*a, **k) | {"split_k": 1}  # 64 takes too long
-    for_cpu = {"block_size": 32, "distributed_executor_backend": "uni", "enable_sleep_mode": False}
-    our_engine.build_engine_arguments = lambda settings: (launch.build_common_arguments(settings) | for_cpu, False)
+HANGING_MODEL = "hanging-model"
+DECODES_WITHOUT_ADAPTER = Path("decodes-without-adapter")
+"""The fault is there while this file is."""
 
 
 def plant_faults() -> None:
-    """Make a start with graphs crash or hang, and decoding lose its adapter on request. A forked engine inherits it."""
+    """In the engine's process: make a start with graphs crash or hang, and decoding lose its adapter on request."""
     from vllm.v1.engine.core import EngineCore
     from vllm.v1.worker.gpu.lora_utils import LoraState
 
-    initialise, route, start = EngineCore.__init__, LoraState.make_lora_inputs, vllm_internals.start_engine
+    initialise = EngineCore.__init__
+    route = LoraState.make_lora_inputs
 
     def fail_with_graphs(core, config, *args, **kwargs):
         if not config.model_config.enforce_eager:
             if config.model_config.model.endswith(CRASHING_MODEL):
                 raise RuntimeError("HIP error: operation not permitted when stream is capturing")
-            time.sleep(3600)
+            if config.model_config.model.endswith(HANGING_MODEL):
+                time.sleep(3600)
         initialise(core, config, *args, **kwargs)
 
     def route_tokens(state, ids, index, scheduled_tokens):
         by_request, by_token, adapters = route(state, ids, index, scheduled_tokens)
-        if DECODES_WITHOUT_ADAPTER.is_set() and (scheduled_tokens == 1).all():
+        if DECODES_WITHOUT_ADAPTER.exists() and (scheduled_tokens == 1).all():
             return (0,) * len(by_request), (0,) * len(by_token), adapters
         return by_request, by_token, adapters
 
-    def start_forked(arguments, forks):
-        os.environ[launch.START_LIMIT_VARIABLE] = "1800"  # for the next start, which may be slow
-        return start(arguments, True)
-
-    EngineCore.__init__, LoraState.make_lora_inputs = fail_with_graphs, route_tokens
-    vllm_internals.start_engine = start_forked
+    EngineCore.__init__ = fail_with_graphs
+    LoraState.make_lora_inputs = route_tokens
 
 
 class ScoringTrainer(FakeTrainer):
@@ -118,7 +92,7 @@ async def rehearse(engine: our_engine.VllmEngine, model: Path) -> dict:
         return check_sync(await engine.inspect_adapter(), await engine.score(sequences), *scores, noise).decided_by
 
     async def sample(name: str, adapter_id: int) -> tuple[int, ...]:
-        request = SampleRequest(name, Task("p", "write sum"), 1, 0, 7, 0.7, 6, adapter_id=adapter_id)
+        request = SampleRequest(name, Task("p", "write sum"), 1, 0, 7, 0.7, 40, adapter_id=adapter_id)
         return (await engine.sample(request)).token_ids
 
     first = await engine.load_adapter(adapters[0], 1)
@@ -129,7 +103,7 @@ async def rehearse(engine: our_engine.VllmEngine, model: Path) -> dict:
     found["ran through the sync"] = not running.done()
     found["first beside"], found["second beside"] = await asyncio.gather(running, sample("beside", second.id))
     found["second alone"] = await sample("later", second.id)
-    await engine.sleep()  # the scheduler pauses, but no memory moves
+    await engine.sleep()
     await engine.wake()
     found["second sync"] = await check(adapters[1], adapters[0])
     await engine.unload_adapter()
@@ -137,7 +111,7 @@ async def rehearse(engine: our_engine.VllmEngine, model: Path) -> dict:
     trainer.restore(None, None)
     healthy, broken = (make_run(Path(name), engine, trainer=ScoringTrainer(trainer)) for name in ("healthy", "broken"))
     found["healthy start"] = await describe_ending(healthy.weights.check_start(merged=False))
-    DECODES_WITHOUT_ADAPTER.set()
+    DECODES_WITHOUT_ADAPTER.touch()
     found["run without adapter in decoding"] = await describe_ending(run_raft(broken))
 
     our_engine.PING_TIMEOUT_S = 1.0
@@ -152,32 +126,45 @@ def make_engine(model: Path, notices: list[str]) -> our_engine.VllmEngine:
     return our_engine.VllmEngine(EngineSettings(str(model), "float16", 96, sleep_mode="sleep", **sizes), notices.append)
 
 
-async def start_after_crash() -> list[str]:
-    """Start an engine that crashes with graphs, and return its warnings."""
+async def list_notices_of_start(model_name: str) -> list[str]:
     notices: list[str] = []
-    engine = make_engine(build_model(Path(CRASHING_MODEL).resolve(), layers=1), notices)
+    engine = make_engine(build_model(Path(model_name).resolve(), layers=1), notices)
     await engine.start()
     await engine.close()
     return notices
 
 
-async def main() -> None:
-    select_gpu_runner()
-    plant_faults()
-    crash_notices = await start_after_crash()
+def shorten_next_start() -> None:
+    """Give the next start 20 seconds, and those after it as long as they need."""
+    start = vllm_internals.start_engine
 
-    our_engine.PING_INTERVAL_S = 1.0
+    def start_and_restore_limit(arguments, forks):
+        os.environ[launch.START_LIMIT_VARIABLE] = "1800"
+        return start(arguments, forks)
+
     os.environ[launch.START_LIMIT_VARIABLE] = "20"
+    vllm_internals.start_engine = start_and_restore_limit
+
+
+async def main() -> None:
+    our_engine.PING_INTERVAL_S = 1.0
     model = build_model(Path("model").resolve(), layers=1)
     notices: list[str] = []
     engine = make_engine(model, notices)
     await engine.start()
     try:
-        found = await rehearse(engine, model)
-        Path("found.json").write_text(json.dumps(found | {"notices": notices, "crash notices": crash_notices}))
+        found = await rehearse(engine, model) | {"notices": notices}
     finally:
         await engine.close()
+
+    our_engine.PING_INTERVAL_S = 60.0
+    found["notices after a crash"] = await list_notices_of_start(CRASHING_MODEL)
+    shorten_next_start()
+    found["notices after a hang"] = await list_notices_of_start(HANGING_MODEL)
+    Path("found.json").write_text(json.dumps(found))
 
 
 if __name__ == "__main__":
     asyncio.run(main())
+elif __name__ == "__mp_main__":  # a spawned process imports its parent's main module under this name
+    plant_faults()

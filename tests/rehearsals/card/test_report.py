@@ -1,0 +1,26 @@
+"""The report for which we ask each owner of a GPU."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from haloforge.readiness.machine_report import QUESTIONS
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(2 * 3600)]
+
+
+def test_the_report_answers_every_question(machine):
+    machine.variables["HF_HUB_OFFLINE"] = "0"
+    machine.run("haloforge", "test", "--level=full", "--report=report.md", "--minutes=110")
+    report = (machine.folder / "report.md").read_text()
+    print(report)
+
+    answers = json.loads(report.rpartition("```json\n")[2].removesuffix("```\n"))["answers"]
+    assert set(QUESTIONS.values()) < set(answers)
+    for figures in answers.values():
+        assert figures.keys().isdisjoint(("failed", "not finished", "not tried"))
+    for placement in ("shared", "sleep", "restart"):
+        figures = answers[f"Placement {placement}: sample, train, sync"]
+        assert 0 < figures["GiB used"] <= figures["GiB planned"]

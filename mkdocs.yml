@@ -57,6 +57,7 @@ nav:
       - concepts/raft.md
       - concepts/objectives.md
       - concepts/night.md
+      - concepts/statistics.md
       - concepts/verifiers.md
       - concepts/sandbox.md
       - glossary.md
@@ -79,6 +80,7 @@ nav:
   - Results:
       - Learning: results/learning.md
       - Simulated nights: results/night.md
+      - Intervals and tests: results/statistics.md
       - Verifier: results/verifier.md
       - Speed: results/speed.md
       - Served and exported models: results/serving.md

@@ -36,7 +36,8 @@ class MadeUpRun:
             entry = self.folder.cycle(cycle)
             if cycle:
                 entry |= summarise_samples(self.add_samples(cycle, range(4)), self.trained)
-            entry["eval"] = {"heldout": summarise_evaluation(self.add_samples(cycle, range(2), "eval_"), self.held_out)}
+            answers = self.add_samples(cycle, range(2), "eval_")
+            entry["eval"] = {"heldout": summarise_evaluation(answers, self.held_out, groups={})}
             entry |= {"complete": True, "seconds": {"generate": self._random.uniform(20, 25), "verify": 9, "train": 5}}
         self.folder.statistics["best_cycle"] = cycles
         self.folder.save()

@@ -15,14 +15,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.learning.studies import format_gain, print_table
+from benchmarks.learning.studies import format_gain, format_rate, print_table
 from haloforge.benchmark.definition import find_samples_folder
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import RowFile
 from haloforge.core.records import COMPILE_ERROR, PASSED, UNDECIDED, Task, VerifyResult
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers.line_repair import LineRepairVerifier, split_tokens
-from haloforge.run.rollout.metrics import compute_mean_with_interval
 from haloforge.run.rollout.rows import RolloutRows
 
 
@@ -118,8 +117,8 @@ def format_row(scores: Mapping[str, Score], baseline: Mapping[str, Score], edits
 def _format_rate(values: Sequence[float]) -> str:
     if not values:
         return "no tasks"
-    mean, half = compute_mean_with_interval(values)
-    return f"{100 * (mean or 0):.1f} ±{100 * (half or 0):.1f} ({sum(values):.0f} of {len(values)})"
+    scores = {str(number): value for number, value in enumerate(values)}
+    return f"{format_rate(scores)} ({sum(values):.0f} of {len(values)})"
 
 
 def compare(task_file: Path, answer_files: Sequence[Path]) -> None:
@@ -133,7 +132,7 @@ def compare(task_file: Path, answer_files: Sequence[Path]) -> None:
     edits = {task.id: try_edits(task, verifier) for task in tasks}
     baseline = next(iter(models.values()), edits)
 
-    head = ["", "passed, %", "gain", "where the edits fail", "human fix, %", "gain", "where the edits miss it"]
+    head = ["", "passed", "gain", "where the edits fail", "human fix", "gain", "where the edits miss it"]
     rows = {"fixed edits": edits, **models}
     print_table(head, ([name, *format_row(scores, baseline, edits)] for name, scores in rows.items()))
 

@@ -14,12 +14,12 @@ import yaml
 
 from benchmarks.learning import mbpp
 from benchmarks.learning.studies import STUDENT, Study, format_rate, print_table
-from haloforge.benchmark.comparing import BOOTSTRAP_DRAWS
 from haloforge.export.job import RESULT_FILE
 from haloforge.model.metadata import read_json_object
 from haloforge.trainer.sft_rows import parse_sft_row
 
 TASKS = 250
+BOOTSTRAP_DRAWS = 10_000
 
 
 def measure_losses(adapter: Path, is_rounded: bool) -> list[float]:

@@ -9,12 +9,14 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from haloforge.benchmark.comparing import bootstrap
 from haloforge.benchmark.results import read_result
 from haloforge.benchmark.steps import Steps
 from haloforge.data.files import read_all_rows
 from haloforge.judge.tasks.files import Row
-from haloforge.run.rollout.metrics import compute_mean_with_interval
+from haloforge.run.reports.tables import format_share
+from haloforge.stats.comparison import compare_outcomes
+from haloforge.stats.interval import estimate_mean
+from haloforge.stats.outcomes import make_outcomes
 
 STUDENT = "HuggingFaceTB/SmolLM2-135M-Instruct"
 Scores = Mapping[str, float]
@@ -45,16 +47,17 @@ def read_greedy_scores(result: Path) -> dict[str, float]:
 
 
 def format_rate(scores: Scores, families: Mapping[str, str] | None = None) -> str:
-    """With half of its 95% interval. Args: families: of the tasks; those of one count once."""
-    mean, half = compute_mean_with_interval(list(scores.values()), [(families or {}).get(id_, id_) for id_ in scores])
-    return f"{mean:.2f} ±{half or 0:.2f}"
+    """With its 95% interval. Args: families: of the tasks; those of one count once."""
+    return format_share(*estimate_mean(make_outcomes(scores, families or {}).values()))
 
 
 def format_gain(before: Scores, after: Scores, families: Mapping[str, str] | None = None) -> str:
-    """In points, with the 95% interval of a paired bootstrap."""
-    gains = [100 * (after[id_] - before[id_]) for id_ in after]
-    low, high = bootstrap(gains, families=[(families or {}).get(id_, id_) for id_ in after])
-    return f"{sum(gains) / len(gains):+.1f} ({low:+.1f} to {high:+.1f})"
+    """In points, with its 95% interval."""
+    comparison = compare_outcomes(make_outcomes(before, families or {}), make_outcomes(after, families or {}))
+    assert comparison is not None, "both models were measured on the same tasks"
+    assert comparison.interval is not None, "the scores are rates"
+    low, high = comparison.interval
+    return f"{100 * comparison.gain.mean:+.1f} ({100 * low:+.1f} to {100 * high:+.1f})"
 
 
 def print_table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> None:

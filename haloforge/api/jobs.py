@@ -60,12 +60,14 @@ def call_benchmark_job(
 ) -> Result:
     from haloforge.benchmark.job import Benchmark, Server, measure_model
     from haloforge.benchmark.results import format_result
+    from haloforge.data.grouping import name_groups
     from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks_for
 
     assert config.prompts is not None
     bad = make_bad_rows(config)
     tasks = read_tasks_for(config, config.prompts, bad=bad)
-    benchmark = Benchmark(config, Path(config.prompts).stem, tasks, file, samples).without_bad_rows(bad)
+    benchmark = Benchmark(config, Path(config.prompts).stem, tasks, file, samples, groups=name_groups(tasks))
+    benchmark = benchmark.without_bad_rows(bad)
     result = measure_model(benchmark, model, fresh, quiet, Server(url, fields=request) if url else None)
     show(*format_result(result, paths.format_path(file)))
     is_local_folder = not url and Path(model).is_dir()

@@ -1,21 +1,18 @@
-"""Paired significance tests between two benchmark results, over the tasks that they share."""
+"""Compares two benchmark results on the tasks that they share, and says how they were measured differently."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from statistics import fmean
 from typing import Any
 
-import numpy as np
-
 from haloforge.benchmark.forms import QUESTION_BUILDERS
-from haloforge.benchmark.results import Result, get_families, has_rewards
-from haloforge.run.rollout.significance import mcnemar
-from haloforge.stats.paired_gain import CHANCE_LEVEL, estimate_gain, make_scores, number_groups
+from haloforge.benchmark.results import Result, get_groups, get_problems, has_rewards
+from haloforge.run.reports.tables import format_gain
+from haloforge.stats.comparison import Comparison, compare_outcomes
+from haloforge.stats.outcomes import Outcome, make_outcomes
 
-BOOTSTRAP_DRAWS = 10_000
 MAX_IDS = 8
 """The maximum number of won or lost tasks that a report lists by id."""
 OWN_ENGINE = "haloforge's own engine"
@@ -38,35 +35,14 @@ class ResultDifference:
     """What changed from one result to another, over the tasks of both."""
 
     tasks: int
-    won: tuple[str, ...]
-    """Tasks whose greedy answer is right only in the second, or has a higher reward there."""
-    lost: tuple[str, ...]
-    p_value: float
-    """The p-value of the exact McNemar test on won and lost tasks.
-
-    The tasks of one family count once, as won or lost by majority.
-    """
+    greedy: Comparison[str] | None
+    """The comparison of the greedy answers. None if no task has one in both results."""
+    sampled: Comparison[str] | None
+    """The comparison of the samples' pass rates or mean rewards. None if no task has samples in both results."""
     won_cut_off: int
-    """The number of won tasks whose answer in the first result was truncated at the token limit."""
-    pass_at_1: float | None
-    """The change in pass@1, or None if either result has no samples."""
-    interval: tuple[float, float] | None
-    """The 95% interval of `pass_at_1`, bootstrapped over tasks."""
+    """The number of won tasks whose greedy answer in the first result was truncated at the token limit."""
     finished: tuple[float | None, float | None]
     """The pass rate among samples that were not truncated, in the first and in the second result."""
-    reward_gain: float | None = None
-    """The gain in the greedy answers' mean reward, if a reward function scored them.
-
-    `p_value` then refers to this gain, and `pass_at_1` is the gain in the samples' mean reward.
-    """
-
-    def is_clear_gain(self, by_greedy: bool = True) -> bool:
-        """Whether the second result is significantly better: in greedy accuracy if `by_greedy`, otherwise in pass@1."""
-        if by_greedy:
-            gain = len(self.won) - len(self.lost) if self.reward_gain is None else self.reward_gain
-            return gain > 0 and self.p_value < CHANCE_LEVEL
-        has_enough_tasks = mcnemar(self.tasks, 0) < CHANCE_LEVEL  # winning all of them would be significant
-        return has_enough_tasks and self.interval is not None and self.interval[0] > 0
 
 
 def have_same_tests(*problems: Mapping[str, Any]) -> bool:
@@ -74,68 +50,50 @@ def have_same_tests(*problems: Mapping[str, Any]) -> bool:
     return len({problem["tests"] for problem in problems if problem.get("tests")}) <= 1
 
 
-def bootstrap(differences: Sequence[float], families: Sequence[str] = ()) -> tuple[float, float]:
-    """Return the 95% bootstrap interval of the mean. The tasks of one family are resampled together."""
-    group_numbers: dict[object, int] = {}
-    labels = families or range(len(differences))
-    groups = [group_numbers.setdefault(label, len(group_numbers)) for label in labels]
-    sums = np.bincount(groups, differences)
-    sizes = np.bincount(groups)
-
-    resampled = np.random.default_rng(0).integers(0, len(sums), (BOOTSTRAP_DRAWS, len(sums)))
-    means = sums[resampled].sum(axis=1) / sizes[resampled].sum(axis=1)
-    low, high = np.percentile(means, [2.5, 97.5])
-    return float(low), float(high)
-
-
 def compare_results(first: Result, second: Result) -> ResultDifference | None:
     """Compare two results on their common tasks. Return None if there are none, as with other programs' results."""
-    old = first.get("problems") or {}
-    new = second.get("problems") or {}
+    old = get_problems(first)
+    new = get_problems(second)
     common_ids = [id_ for id_ in old if id_ in new and have_same_tests(old[id_], new[id_])]
     if not common_ids:
         return None
 
-    # Greedy answers: a family counts once, as won or lost by majority.
-    family = get_families(first)
-    greedy_ids = [id_ for id_ in common_ids if old[id_]["greedy"] is not None and new[id_]["greedy"] is not None]
-    won = tuple(id_ for id_ in greedy_ids if new[id_]["greedy"] > old[id_]["greedy"])
-    lost = tuple(id_ for id_ in greedy_ids if new[id_]["greedy"] < old[id_]["greedy"])
-    wins = Counter(family[id_] for id_ in won)
-    losses = Counter(family[id_] for id_ in lost)
+    def collect(result: Result, get_score: Callable[[Mapping[str, Any]], float | None]) -> dict[str, Outcome]:
+        scores = {id_: get_score(result["problems"][id_]) for id_ in common_ids}
+        return make_outcomes(scores, get_groups(result))
 
-    # Samples: the mean change of the tasks' pass rates.
-    sampled = [id_ for id_ in common_ids if old[id_]["samples"] and new[id_]["samples"]]
-    differences = [_rate(new[id_]) - _rate(old[id_]) for id_ in sampled]
-    mean_difference = fmean(differences) if differences else None
-    interval = None
-    if len(differences) > 1:
-        interval = bootstrap(differences, families=[family[id_] for id_ in sampled])
-
-    difference = ResultDifference(
+    greedy = compare_outcomes(collect(first, _get_greedy_score), collect(second, _get_greedy_score))
+    sampled = compare_outcomes(collect(first, _average_samples), collect(second, _average_samples))
+    return ResultDifference(
         tasks=len(common_ids),
-        won=won,
-        lost=lost,
-        p_value=mcnemar(len(wins - losses), len(losses - wins)),
-        won_cut_off=sum(old[id_]["greedy_cut_off"] for id_ in won),
-        pass_at_1=mean_difference,
-        interval=interval,
+        greedy=greedy,
+        sampled=sampled,
+        won_cut_off=sum(old[id_]["greedy_cut_off"] for id_ in greedy.won) if greedy else 0,
         finished=(_rate_of_finished(old, common_ids), _rate_of_finished(new, common_ids)),
     )
-    if not has_rewards(first):
-        return difference
-
-    # Rewards are continuous, so test their mean gain instead of counting won and lost tasks.
-    before = make_scores(old[id_]["greedy"] for id_ in greedy_ids)
-    after = make_scores(new[id_]["greedy"] for id_ in greedy_ids)
-    gain = estimate_gain(after, before, number_groups(greedy_ids))
-    return replace(difference, reward_gain=gain.mean, p_value=gain.p_value, finished=(None, None))
 
 
-def _rate(problem: Mapping[str, Any]) -> float:
+def compare_greedy(first: Result, second: Result) -> Comparison[str] | None:
+    """Compare the greedy answers of two results. Return None if no task has one in both."""
+    difference = compare_results(first, second)
+    return difference.greedy if difference else None
+
+
+def format_counts(comparison: Comparison[str]) -> str:
+    """Format the numbers of solved tasks, as in "30 → 24 of 40"."""
+    tasks = comparison.tasks
+    return f"{comparison.before * tasks:.0f} → {comparison.after * tasks:.0f} of {tasks}"
+
+
+def _get_greedy_score(problem: Mapping[str, Any]) -> float | None:
+    score: float | None = problem["greedy"]
+    return score
+
+
+def _average_samples(problem: Mapping[str, Any]) -> float | None:
     if problem.get("rewards"):
         return fmean(problem["rewards"])
-    return float(problem["passed"]) / float(problem["samples"])
+    return problem["passed"] / problem["samples"] if problem["samples"] else None
 
 
 def _rate_of_finished(problems: Mapping[str, Any], ids: Sequence[str]) -> float | None:
@@ -187,24 +145,31 @@ def format_difference(first: Result, second: Result, names: tuple[str, str]) -> 
         if "form" in differing:
             lines.append(f"    asked by {describe_form(first)} → {describe_form(second)}")
 
-    verdict = "significant" if change.p_value < CHANCE_LEVEL else "not significant"
-    gain = "" if change.reward_gain is None else f"mean reward {change.reward_gain:+.3f}, "
-    lines.append(
-        f"  greedy: {gain}{len(change.won)} won, {len(change.lost)} lost ({verdict}, p = {change.p_value:.3g})"
-    )
-    for label, ids in (("won", change.won), ("lost", change.lost)):
+    is_scored = has_rewards(first)
+    if change.greedy:
+        lines += _format_greedy(change.greedy, is_scored)
+    if change.greedy and change.greedy.won and not is_scored:
+        lines.append(f"    of the won ones, {change.won_cut_off} had been cut off before, the others were wrong")
+
+    if change.sampled:
+        title = "mean reward of the samples" if is_scored else "pass@1"
+        gain = format_gain(change.sampled.gain.mean, change.sampled.interval)
+        lines.append(f"  {title}: {gain} ({_format_verdict(change.sampled)})")
+    if None not in change.finished and not is_scored:
+        lines.append("  right among finished samples: {:.3f} → {:.3f}".format(*change.finished))
+    return lines
+
+
+def _format_verdict(comparison: Comparison[str]) -> str:
+    return f"{comparison.significance}, {comparison.format_p_value()}"
+
+
+def _format_greedy(greedy: Comparison[str], is_scored: bool) -> list[str]:
+    gain = f"mean reward {greedy.gain.mean:+.3f}, " if is_scored else ""
+    lines = [f"  greedy: {gain}{len(greedy.won)} won, {len(greedy.lost)} lost ({_format_verdict(greedy)})"]
+
+    for label, ids in (("won", greedy.won), ("lost", greedy.lost)):
         more_note = f" and {len(ids) - MAX_IDS} more" if len(ids) > MAX_IDS else ""
         if ids:
             lines.append(f"    {label}: {', '.join(ids[:MAX_IDS])}{more_note}")
-    if change.won and not gain:
-        lines.append(f"    of the won ones, {change.won_cut_off} had been cut off before, the others were wrong")
-
-    if change.pass_at_1 is not None:
-        interval = ""
-        if change.interval:
-            low, high = change.interval
-            interval = f", 95% interval {low:+.3f} to {high:+.3f}"
-        lines.append(f"  {'mean reward of the samples' if gain else 'pass@1'}: {change.pass_at_1:+.3f}{interval}")
-    if None not in change.finished:
-        lines.append("  right among finished samples: {:.3f} → {:.3f}".format(*change.finished))
     return lines

@@ -11,12 +11,19 @@ from typing import Any, NamedTuple
 from haloforge.benchmark.comparing import describe_form
 from haloforge.benchmark.definition import find_samples_folder
 from haloforge.benchmark.ranking import Ranking, Results
-from haloforge.benchmark.results import COST_COLUMNS, format_cost, get_cost, has_rewards, list_kinds
+from haloforge.benchmark.results import (
+    COST_COLUMNS,
+    format_cost,
+    get_cost,
+    get_interval,
+    get_problems,
+    has_rewards,
+    list_kinds,
+)
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, write_text
 from haloforge.core.ownership import has_mark, require_own_file
 from haloforge.core.secrecy import hide_secrets
-from haloforge.page.curves import compute_interval
 from haloforge.page.document import STATIC
 from haloforge.run.reports.tables import format_share
 
@@ -60,12 +67,11 @@ def write_comparison_page(ranking: Ranking, files: Mapping[str, Path], page: Pat
         raise BadInput(f"cannot write {page}: {e.strerror}; choose another --output") from e
 
 
-def _list_shares(figures: Mapping[str, Any]) -> dict[str, tuple[float, float | None]]:
-    """Return each metric's value and the half-width of its interval, by the metric's name."""
-    half_widths = figures.get("pass_at_k_ci") or {}
-    shares = {"greedy": (figures.get("greedy"), figures.get("greedy_ci"))}
-    shares |= {f"pass@{k}": (share, half_widths.get(k)) for k, share in figures["pass_at_k"].items()}
-    return {name: (share, half) for name, (share, half) in shares.items() if share is not None}
+def _list_shares(figures: Mapping[str, Any]) -> dict[str, float]:
+    """Return each metric's value, by the metric's name."""
+    shares = {"greedy": figures.get("greedy")}
+    shares |= {f"pass@{k}": share for k, share in figures["pass_at_k"].items()}
+    return {name: share for name, share in shares.items() if share is not None}
 
 
 def _render_ranking(ranking: Ranking) -> str:
@@ -103,7 +109,7 @@ def _render_rewards(results: Results) -> str:
     """Render mean rewards as a table, because they have no fixed range for a chart's axis."""
     rows = [_render_row("th", ["", "greedy", "sampled"])]
     for name, result in results.items():
-        figures = [format_share(result.get(key), result.get(f"{key}_ci")) for key in ("greedy", "mean_reward")]
+        figures = [format_share(result.get(key), get_interval(result, key)) for key in ("greedy", "mean_reward")]
         rows.append(_render_row("td", [name, *figures]))
     return f'<table class="figures">{"".join(rows)}</table>'
 
@@ -124,9 +130,9 @@ def _render_chart(title: str, figure: str, results: Results) -> str:
         shares = _list_shares(figures)
         if figure not in shares:
             continue
-        share, half_width = shares[figure]
+        share = shares[figure]
         tasks = figures.get("tasks")
-        low, high = compute_interval(share, half_width, figures.get("functions") or tasks)
+        low, high = get_interval(figures, figure) or (share, share)
         lines.append(
             f'<span>{escape(name)}</span><span class="track" style="color: var(--series-{number % SERIES})">'
             f'<i style="left: {low:.1%}; width: {high - low:.1%}"></i><b style="left: {share:.1%}"></b></span>'
@@ -176,7 +182,7 @@ def _is_disagreement(outcomes: list[_Outcome]) -> bool:
 
 def _render_tasks(ranked: Results, files: Mapping[str, Path]) -> str:
     """Render the tasks that one model solves and another fails, those that the best model solves first."""
-    problems = {name: result.get("problems") or {} for name, result in ranked.items()}
+    problems = {name: get_problems(result) for name, result in ranked.items()}
     ids = dict.fromkeys(id_ for by_id in problems.values() for id_ in by_id)
     outcomes = {id_: [_describe_outcome(by_id.get(id_)) for by_id in problems.values()] for id_ in ids}
     differing = [id_ for id_ in ids if _is_disagreement(outcomes[id_])]

@@ -50,6 +50,8 @@ class Benchmark:
     """Skipped row or task → the reason."""
     command: tuple[str, ...] = ()
     """The arguments after `haloforge benchmark` that selected the tasks and the settings."""
+    groups: Mapping[str, str] = field(default_factory=dict)
+    """What `name_groups` has found for the tasks, before any few-shot examples made them look alike."""
 
     def __post_init__(self) -> None:
         if not self.tasks:

@@ -40,13 +40,20 @@ class Experiment:
     held_out: str | Path
     options: Sequence[str | Path]
     """The options that every `haloforge benchmark` command gets."""
+    training: str | Path | None = None
+    """The training tasks. As in a run, they help to find which of the measured tasks are related."""
 
     def measure(self, name: str, *arguments: str | Path) -> None:
         """Run `haloforge benchmark ARGUMENTS`."""
         self.steps.run(format_step_name(name), "benchmark", *arguments, *self.options, "--output", self._locate(name))
 
     def measure_held_out(self, name: str, *options: str | Path) -> None:
-        self.measure(name, "run", "--prompts", self.held_out, *options)
+        self.measure_tasks(name, self.held_out, *options)
+
+    def measure_tasks(self, name: str, file: str | Path, *options: str | Path) -> None:
+        """Measure a model on tasks that were split off from the training tasks."""
+        group_option = ("--group-with", self.training) if self.training else ()
+        self.measure(name, "run", "--prompts", file, *group_option, *options)
 
     def get_seconds(self, name: str) -> float:
         """Return how long a measurement's command took, or 0 unless it has finished."""

@@ -12,8 +12,10 @@ from typing import Any, NamedTuple
 from haloforge.core.errors import BadInput
 from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, UNDECIDED, Task, VerifiedSample
 from haloforge.judge.tasks.prompts import compute_content_digest
-from haloforge.run.rollout.metrics import compute_mean_with_interval, ratio
+from haloforge.run.rollout.metrics import ratio
 from haloforge.run.rollout.verified import get_score, group_by_prompt, is_solved, is_solved_leniently
+from haloforge.stats.interval import Estimate, estimate_mean
+from haloforge.stats.outcomes import make_outcomes
 
 DEFAULT_KS = (1, 5, 10)
 """The default values of k for pass@k. Those above the number of samples are dropped."""
@@ -33,7 +35,7 @@ class TaskOutcome:
     category: str
     language: str
     family: str = ""
-    """For a mined task, the function it came from. Tasks of one function count once in confidence intervals."""
+    """For a mined task, the function it came from."""
     greedy_exact: bool | None = None
     """Whether the greedy answer is the project's own code; None for other tasks."""
     greedy_lenient: bool | None = None
@@ -49,15 +51,22 @@ class TaskOutcome:
     """Each sample's reward from a reward function. None with a pass/fail verifier."""
     greedy_human_fix: bool | None = None
     """Whether the greedy answer repairs its line as a person did; None for tasks without such a fix."""
+    group: str = ""
+    """The name that the task shares with related ones; "" if there are none. A group counts as one observation."""
 
 
-def collect_task_outcomes(judged: Iterable[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, TaskOutcome]:
+def collect_task_outcomes(
+    judged: Iterable[VerifiedSample], tasks: Mapping[str, Task], groups: Mapping[str, str]
+) -> dict[str, TaskOutcome]:
     """Return each task's outcome. The greedy answer is the one at temperature 0."""
     decided = [answer for answer in judged if answer.result.status not in UNDECIDED]
     has_build_info = any(map(_tells_of_build, decided))
-    return {
-        id_: _collect_outcome(tasks[id_], answers, has_build_info) for id_, answers in group_by_prompt(decided).items()
-    }
+
+    outcomes = {}
+    for id_, answers in group_by_prompt(decided).items():
+        outcome = _collect_outcome(tasks[id_], answers, has_build_info)
+        outcomes[id_] = replace(outcome, group=groups.get(id_, ""))
+    return outcomes
 
 
 def _tells_of_build(answer: VerifiedSample) -> bool:
@@ -120,7 +129,10 @@ def choose_ks(asked: Sequence[int] | None, samples: int) -> tuple[int, ...]:
 
 
 def compute_figures(found: Iterable[TaskOutcome], ks: Sequence[int]) -> dict[str, Any]:
-    """Compute the metrics of some tasks. `…_ci` is the half-width of a 95% interval; a metric without data is None."""
+    """Compute the metrics of some tasks. A metric without data is None.
+
+    `intervals` has the ends of each metric's 95% interval, and `…_ci` half of its width.
+    """
     outcomes = list(found)
     sampled = sum(outcome.samples for outcome in outcomes)
     passed = sum(outcome.passed for outcome in outcomes)
@@ -132,11 +144,15 @@ def compute_figures(found: Iterable[TaskOutcome], ks: Sequence[int]) -> dict[str
         "compile_rate": _compute_compile_rate(outcomes),
         "pass_at_k": {},
         "pass_at_k_ci": {},
+        "intervals": {},
         "cut_off": _compute_cut_off_rate(outcomes),
     }
 
     def add_mean(name: str, values: Sequence[float | None]) -> None:
-        figures[name], figures[f"{name}_ci"] = _average(values, outcomes)
+        estimate = _estimate(values, outcomes)
+        figures[name] = estimate.mean if estimate else None
+        figures[f"{name}_ci"] = estimate.half_width if estimate else None
+        figures["intervals"][name] = _list_ends(estimate)
 
     # A reward function gives numbers, so nothing passes or fails.
     is_scored = any(outcome.rewards is not None for outcome in outcomes)
@@ -145,9 +161,10 @@ def compute_figures(found: Iterable[TaskOutcome], ks: Sequence[int]) -> dict[str
         figures["pass_rate"] = None
     else:
         for k in ks:
-            mean, half_interval = _average_pass_at(k, outcomes)
-            figures["pass_at_k"][str(k)] = mean
-            figures["pass_at_k_ci"][str(k)] = half_interval
+            estimate = _estimate_mean_pass_at(k, outcomes)
+            figures["pass_at_k"][str(k)] = estimate.mean if estimate else None
+            figures["pass_at_k_ci"][str(k)] = estimate.half_width if estimate else None
+            figures["intervals"][f"pass@{k}"] = _list_ends(estimate)
     add_mean("greedy", [outcome.greedy for outcome in outcomes])
 
     # The remaining metrics each apply to one kind of task: SQL queries, line repairs, and mined tasks.
@@ -179,26 +196,23 @@ def _compute_cut_off_rate(outcomes: Sequence[TaskOutcome]) -> float | None:
     return ratio(sum(outcome.greedy_cut_off for outcome in outcomes), len(outcomes))
 
 
-def _average_pass_at(k: int, outcomes: Sequence[TaskOutcome]) -> tuple[float | None, float | None]:
-    """Return pass@k over the tasks that have at least k samples, and half of its interval."""
-    estimates = [
+def _estimate_mean_pass_at(k: int, outcomes: Sequence[TaskOutcome]) -> Estimate | None:
+    """Return pass@k over the tasks that have at least k samples."""
+    values = [
         estimate_pass_at(outcome.samples, outcome.passed, k) if outcome.samples >= k else None for outcome in outcomes
     ]
-    return _average(estimates, outcomes)
+    return _estimate(values, outcomes)
 
 
-def _average(values: Sequence[float | None], outcomes: Sequence[TaskOutcome]) -> tuple[float | None, float | None]:
-    """Return the mean over the tasks that have a value, and half of its interval."""
-    present_values = []
-    families = []
-    for number, (value, outcome) in enumerate(zip(values, outcomes, strict=True)):
-        if value is not None:
-            present_values.append(float(value))
-            families.append(outcome.family or str(number))  # a task without a family is an independent observation
+def _estimate(values: Sequence[float | None], outcomes: Sequence[TaskOutcome]) -> Estimate | None:
+    """Return the mean over the tasks that have a value, or None if none has."""
+    groups = {number: outcome.group for number, outcome in enumerate(outcomes) if outcome.group}
+    scored = make_outcomes(dict(enumerate(values)), groups)
+    return estimate_mean(scored.values()) if scored else None
 
-    if not present_values:
-        return None, None
-    return compute_mean_with_interval(present_values, families)
+
+def _list_ends(estimate: Estimate | None) -> list[float] | None:
+    return list(estimate.interval) if estimate and estimate.interval else None
 
 
 def summarise_outcomes(
@@ -258,9 +272,11 @@ def summarise_costs(
     return {"answers": len(decided), "solved": solved, **sums, **per_solved}
 
 
-def compute_blank_figures(judged: Iterable[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, Any]:
+def compute_blank_figures(
+    judged: Iterable[VerifiedSample], tasks: Mapping[str, Task], groups: Mapping[str, str]
+) -> dict[str, Any]:
     """Return the greedy accuracy of the no-image baseline, whose answers were given to white images."""
     task_answers = [answer for answer in judged if answer.sample.prompt_id in tasks]
-    outcomes = collect_task_outcomes(task_answers, tasks)
+    outcomes = collect_task_outcomes(task_answers, tasks, groups)
     figures = compute_figures(outcomes.values(), ks=())
-    return {key: figures[key] for key in ("tasks", "greedy", "greedy_ci")}
+    return {key: figures[key] for key in ("tasks", "greedy", "greedy_ci", "intervals")}

@@ -24,7 +24,7 @@ MODEL_SUITES = {
     "medium": ("Qwen/Qwen2.5-Coder-0.5B", "Qwen/Qwen2.5-Coder-1.5B"),
     "all": ("Qwen/Qwen2.5-Coder-0.5B", "Qwen/Qwen2.5-Coder-1.5B", "Qwen/Qwen2.5-Coder-3B"),
 }
-SUMMARY_FIGURES = ("tasks", "greedy", "greedy_ci", "pass_rate", "pass_at_k", "pass_at_k_ci")
+SUMMARY_FIGURES = ("tasks", "greedy", "greedy_ci", "pass_rate", "pass_at_k", "pass_at_k_ci", "intervals")
 SUMMARY_FILE = "summary.json"
 RUN_FOLDER = "raft"
 
@@ -82,9 +82,8 @@ def measure_before_and_after(
             key_by_option[f"--set={override}"] = key
     benchmark_options = [option for option, key in key_by_option.items() if not is_for_training(key)]
 
-    experiment = Experiment(
-        folder, Steps(quiet=quiet), held_out, (*common_options, *benchmark_options, "--samples", str(samples))
-    )
+    options = (*common_options, *benchmark_options, "--samples", str(samples))
+    experiment = Experiment(folder, Steps(quiet=quiet), held_out, options, training=prompts)
     experiment.measure_held_out(BEFORE, "--model", model)
 
     held_out_option = f"--set=evaluation.prompts={json.dumps(held_out, ensure_ascii=False)}"

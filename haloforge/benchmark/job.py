@@ -103,7 +103,7 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
 
     verified = measured.verified
     trained_on = measured.trained_on
-    outcomes = figures.collect_task_outcomes(verified, benchmark.tasks)
+    outcomes = figures.collect_task_outcomes(verified, benchmark.tasks, benchmark.groups)
     generation = benchmark.config.generation
     max_samples = max((outcome.samples for outcome in outcomes.values()), default=0)
     with_verdict = sum(outcome.samples + (outcome.greedy is not None) for outcome in outcomes.values())
@@ -144,7 +144,7 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
     if measured.unanswered:
         result["unanswered"] = dict(measured.unanswered)
     if measured.blank:
-        result["white_pictures"] = figures.compute_blank_figures(measured.blank, unseen_tasks)
+        result["white_pictures"] = figures.compute_blank_figures(measured.blank, unseen_tasks, benchmark.groups)
 
     benchmark.output.parent.mkdir(parents=True, exist_ok=True)
     OutputFolder(benchmark.output.parent).write_json(benchmark.output.name, result)

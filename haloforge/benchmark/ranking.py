@@ -12,7 +12,7 @@ from typing import Any
 from haloforge.benchmark import comparing
 from haloforge.benchmark.figures import TaskOutcome, summarise_outcomes
 from haloforge.benchmark.forms import QUESTION_BUILDERS
-from haloforge.benchmark.results import Result, list_kinds, list_server_notes
+from haloforge.benchmark.results import Result, get_groups, get_problems, list_kinds, list_server_notes
 from haloforge.core.paths import format_path
 
 Results = Mapping[str, Result]
@@ -55,7 +55,7 @@ def rank_results(results: Results, files: Mapping[str, Path]) -> Ranking:
     by_greedy = not ks or all(result.get("greedy") is not None for result in results.values())
 
     common_ids, scope = _find_common_tasks(results, needs_greedy=by_greedy, needs_samples=bool(ks))
-    narrowed = {name: _narrow(result, common_ids) for name, result in results.items()}
+    narrowed = {name: _recompute(result, common_ids or _list_unseen(result)) for name, result in results.items()}
 
     def score(name: str) -> float:
         result = narrowed[name]
@@ -93,7 +93,7 @@ def _find_common_tasks(results: Results, needs_greedy: bool, needs_samples: bool
         return not (lacks_greedy or lacks_samples)
 
     # For each task, its entry in each result; None where a result lacks it.
-    problems_of_results = [result.get("problems") or {} for result in results.values()]
+    problems_of_results = [get_problems(result) for result in results.values()]
     ids = dict.fromkeys(chain.from_iterable(problems_of_results))
     entries: dict[str, list[Any]] = {id_: [problems.get(id_) for problems in problems_of_results] for id_ in ids}
 
@@ -121,19 +121,24 @@ def _find_common_tasks(results: Results, needs_greedy: bool, needs_samples: bool
     return common, scope
 
 
-def _narrow(result: Result, ids: list[str]) -> Result:
-    """Return the result with its metrics recomputed on these tasks. Its costs still cover all of its answers."""
+def _list_unseen(result: Result) -> list[str]:
+    return [id_ for id_, problem in get_problems(result).items() if not problem.get("trained_on")]
+
+
+def _recompute(result: Result, ids: list[str]) -> Result:
+    """Return the result with its metrics recomputed on these tasks. Its costs still cover all of its answers.
+
+    So a result of an earlier release gets the same intervals as a new one.
+    """
     if not ids:
-        return result
-    is_unchanged = len(ids) == len(result["problems"]) and "trained_on" not in result
-    if is_unchanged:
         return result
 
     # A stored problem has further keys, such as `trained_on`.
     outcome_keys = {field.name for field in fields(TaskOutcome)}
+    groups = get_groups(result)
     outcomes = {}
     for id_ in ids:
-        stored = result["problems"][id_]
+        stored = result["problems"][id_] | {"group": groups.get(id_, "")}
         outcomes[id_] = TaskOutcome(**{key: value for key, value in stored.items() if key in outcome_keys})
 
     ks = [int(k) for k in result["pass_at_k"]]
@@ -146,7 +151,8 @@ def _describe_lead(results: Results, best: str, others: list[str], by_greedy: bo
     tied = []
     for name in others:
         difference = comparing.compare_results(results[name], results[best])
-        if difference and difference.is_clear_gain(by_greedy):
+        comparison = difference and (difference.greedy if by_greedy else difference.sampled)
+        if comparison and comparison.is_better:
             beaten.append(name)
         else:
             tied.append(name)

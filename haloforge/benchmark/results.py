@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from haloforge.core.errors import BadInput
 from haloforge.core.texts import read_text
 from haloforge.run.reports.tables import format_share
+from haloforge.stats.interval import Interval
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -40,9 +41,21 @@ def count_solved(result: Result, by: str = "greedy") -> int:
     return sum(bool(problem[by]) for problem in result["problems"].values())
 
 
-def get_families(result: Result) -> dict[str, str]:
-    """Return each task's family, by task id: its mined function, the group that `improve` found, or itself."""
-    return {id_: problem.get("family") or problem.get("group") or id_ for id_, problem in result["problems"].items()}
+def get_groups(result: Result) -> dict[str, str]:
+    """Return the group of each task that has one, by id. Earlier releases grouped only mined tasks, by function."""
+    names = {id_: problem.get("family") or problem.get("group") for id_, problem in get_problems(result).items()}
+    return {id_: name for id_, name in names.items() if name}
+
+
+def get_problems(result: Result) -> dict[str, Any]:
+    """Return each task's entry, by id. Results of other programs have none."""
+    return result.get("problems") or {}
+
+
+def get_interval(figures: Mapping[str, Any], metric: str) -> Interval | None:
+    """Return the ends of a metric's 95% interval. The metric is named as `greedy` or `pass@5`."""
+    ends = figures.get("intervals", {}).get(metric)
+    return (ends[0], ends[1]) if ends else None
 
 
 def get_cost(result: Mapping[str, Any], key: str) -> float | None:
@@ -82,13 +95,12 @@ def build_result_table(rows: Iterable[tuple[str, Mapping[str, Any]]], ks: Sequen
     table = Table(title=None, pad_edge=False)
     table.add_column("", overflow="fold")
     for name in ("tasks", *interval_columns, *(f"pass@{k}" for k in ks), *rate_columns, *cost_columns):
-        table.add_column(titles.get(name, name), justify="right")
+        table.add_column(titles.get(name, name), justify="right", overflow="fold")
 
     for name, metrics in rows:
-        intervals = metrics.get("pass_at_k_ci") or {}
         cells = [str(metrics.get("tasks", "–"))]
-        cells += [format_share(metrics.get(key), metrics.get(f"{key}_ci")) for key in interval_columns]
-        cells += [format_share(metrics["pass_at_k"].get(k), intervals.get(k)) for k in ks]
+        cells += [format_share(metrics.get(key), get_interval(metrics, key)) for key in interval_columns]
+        cells += [format_share(metrics["pass_at_k"].get(k), get_interval(metrics, f"pass@{k}")) for k in ks]
         cells += [format_share(metrics.get(key)) for key in rate_columns.values()]
         is_whole_result = "problems" in metrics  # costs are not recorded by language or kind
         for key in cost_columns.values():
@@ -117,12 +129,13 @@ def format_result(result: Result, file: str) -> list[Any]:
     notes = [*_explain_columns(result), *_list_omissions(result, judged, task_count), *list_server_notes(result)]
     blank = result.get("white_pictures")
     if blank and blank["greedy"] is not None:
-        notes.append(f"greedy with white images, so guessed: {format_share(blank['greedy'], blank['greedy_ci'])}")
+        guessed = format_share(blank["greedy"], get_interval(blank, "greedy"))
+        notes.append(f"greedy with white images, so guessed: {guessed}")
     return [build_result_table(rows, list(result["pass_at_k"])), *notes, f"result: {file}"]
 
 
 def _explain_columns(result: Result) -> list[str]:
-    notes = ["± is half of a 95% interval over the tasks; cut off: samples that ended at generation.max_new_tokens"]
+    notes = ["brackets are 95% intervals over the tasks; cut off: samples that ended at generation.max_new_tokens"]
     repetitive = sum(problem.get("repetitive", 0) for problem in result["problems"].values())
     if repetitive:
         notes[0] += f", or for repeating themselves ({repetitive} of all answers; generation.stop_repetition)"
@@ -133,6 +146,8 @@ def _explain_columns(result: Result) -> list[str]:
         notes.append(
             f"intervals count each of {result['functions']} functions once; exact: the greedy answer is the original"
         )
+    elif groups := get_groups(result):
+        notes.append(f"intervals count related tasks as one: {len(groups)} tasks form {len({*groups.values()})} groups")
     if "lenient" in result:
         notes.append("lenient: the greedy query is right but for order, extra columns or rounding")
     if "human_fix" in result:

@@ -50,6 +50,9 @@ Output = Annotated[
 Config = Annotated[str | None, typer.Option(help="YAML config, as for `raft train`")]
 Answers = Annotated[str | None, typer.Option(help="verify these answers (a file, or `reference`), not a model's")]
 Fresh = Annotated[bool, typer.Option("--fresh", help="discard stored samples and sample again")]
+GroupWith = Annotated[
+    str | None, typer.Option(hidden=True, help="more tasks of the same dataset, to tell labels from related tasks")
+]
 
 
 @app.command()
@@ -65,6 +68,7 @@ def run(
     few_shot: Annotated[
         str | None, typer.Option(help="tasks with reference solutions, or a run folder; each prompt gets two examples")
     ] = None,
+    group_with: GroupWith = None,
     verifier: Verifier = None,
     samples: Annotated[
         int | None, typer.Option(min=0, help="samples per task, plus one greedy answer (20; with --url 0)")
@@ -102,6 +106,7 @@ def run(
 
         from haloforge.benchmark.forms import add_examples, add_own_answers
         from haloforge.benchmark.own_answers import has_run_statistics
+        from haloforge.data.grouping import name_groups
         from haloforge.data.questions import read_questions
         from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows, read_tasks, read_tasks_for
 
@@ -116,6 +121,9 @@ def run(
 
         all_tasks = read(task_file, "prompts") if shown_database else read_tasks_for(settings, task_file, bad=bad_rows)
         tasks = dict(islice(all_tasks.items(), limit))
+        others = read_tasks_for(settings, group_with, bad=make_bad_rows(settings)) if group_with else {}
+        groups = name_groups(tasks, others.values())
+
         examples_path = find_task_file(few_shot, "few-shot examples") if few_shot else None
         if examples_path and has_run_statistics(examples_path):
             tasks = add_own_answers(tasks, examples_path)
@@ -126,6 +134,7 @@ def run(
             settings,
             Path(task_file).stem,
             tasks,
+            groups,
             models=model,
             samples=samples,
             k=k,
@@ -167,6 +176,7 @@ def evaluate(
 ) -> None:
     """Evaluate a model on a public benchmark, prompted as the benchmark's own harness does."""
     with exit_on_error(debug, quiet):
+        from haloforge.data.grouping import name_groups
         from haloforge.data.prepare import find_set, tasks
         from haloforge.jobs.preparation.tasks import make_bad_rows
 
@@ -188,6 +198,7 @@ def evaluate(
             settings,
             name,
             selected_tasks,
+            name_groups(selected_tasks),
             models=model,
             samples=samples,
             k=k,

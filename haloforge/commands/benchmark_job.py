@@ -26,6 +26,7 @@ def measure_and_print(
     config: RaftConfig,
     name: str,
     tasks: dict[str, Task],
+    groups: Mapping[str, str],
     models: Sequence[str] | None,
     samples: int,
     k: str | None,
@@ -57,14 +58,16 @@ def measure_and_print(
 
     result_file = paths.resolve_output(output or f"results/{Path(answers or models[0]).name}-{name}.json")
     if not answers:
-        benchmark = Benchmark(config, name, tasks, result_file, samples, choose_ks(ks, samples), command=command)
+        benchmark = Benchmark(
+            config, name, tasks, result_file, samples, choose_ks(ks, samples), command=command, groups=groups
+        )
         benchmark = benchmark.without_bad_rows(bad)
         if len(models) > 1:
             folder = result_file if output else result_file.parent
             return measure_and_rank(benchmark, models, folder, fresh, quiet, server)
         result = measure_model(benchmark, models[0], fresh, quiet, server)
     else:
-        benchmark = Benchmark(config, name, tasks, result_file, ks=ks or ()).without_bad_rows(bad)
+        benchmark = Benchmark(config, name, tasks, result_file, ks=ks or (), groups=groups).without_bad_rows(bad)
         if answers == "reference":
             loaded_answers = collect_references(benchmark.tasks)
         else:

@@ -111,6 +111,7 @@ def benchmark(
     with exit_on_error(debug, quiet):
         from pathlib import Path
 
+        from haloforge.data.grouping import name_groups
         from haloforge.data.image_tasks import IMAGE_SETS, load_image_tasks
         from haloforge.data.sets import SETS
 
@@ -126,6 +127,7 @@ def benchmark(
             settings,
             Path(dataset).stem,
             tasks,
+            name_groups(tasks),
             models=[model] if model else [],
             samples=samples,
             k=k,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 
 from haloforge.core.records import Task, Turn
 from haloforge.data.likeness import join_pairs, normalise_text
@@ -53,6 +53,20 @@ def group_tasks(tasks: Sequence[Task], keeps_templates_together: bool = False) -
         similar = list(filter(is_one_problem, similar))
     groups = [*mined, *equal, *similar, *filter(is_one_problem, [*same_reference, *translations])]
     return join_pairs(len(tasks), _pair_up(groups))
+
+
+def name_groups(tasks: Mapping[str, Task], others: Iterable[Task] = ()) -> dict[str, str]:
+    """Return, for each task that is related to another of these, the id of its group's first task.
+
+    Args:
+        others: further tasks of the same dataset. A few tasks that share a label or a template look like one problem,
+            and only more of them show that they are not.
+    """
+    numbers = group_tasks([*tasks.values(), *others])
+    members = defaultdict(list)
+    for id_, number in zip(tasks, numbers, strict=False):
+        members[number].append(id_)
+    return {id_: ids[0] for ids in members.values() if len(ids) > 1 for id_ in ids}
 
 
 def write_question(task: Task) -> str:

@@ -19,11 +19,15 @@ from haloforge.export.licences import copy_licences
 from haloforge.export.modelfile import build_modelfile
 from haloforge.export.source import ExportSource, choose_output_folder, find_source
 from haloforge.model.vision import count_max_images
+from haloforge.run.reports.tables import format_share
+from haloforge.stats.comparison import compare_outcomes
+from haloforge.stats.interval import estimate_mean
+from haloforge.stats.outcomes import Outcome
 
 log = logging.getLogger("haloforge")
 
-Rates = dict[str, float | None]
-"""Format → the share of tasks that it solves; None where nothing was judged."""
+Measured = dict[str, dict[str, Outcome]]
+"""Format → its outcome on each task that could be judged."""
 EXPORT_FORMATS = ("merged", "gguf", "onnx")
 RESULT_FILE = "export.json"
 KEPT_SHARE = 0.9
@@ -90,8 +94,8 @@ def export_model(
         full_model.write_full_model(source, out, dtype)
         copy_licences(Path(source.start.base_dir), out)
         full_model.load_full_model(out, source.config.model.trust_remote_code)
-        rate = _measure(source, out, lambda: judging.answer_by_vllm(source, out))
-        return out, _report_loss(source, out, form, {form: rate}, check)
+        outcomes = _measure(source, out, lambda: judging.answer_by_vllm(source, out))
+        return out, _report_loss(source, out, form, {form: outcomes}, check)
 
     # ONNX and GGUF are both converted from a temporary merged model.
     out.mkdir(parents=True, exist_ok=True)
@@ -100,8 +104,8 @@ def export_model(
             onnx.write_onnx(full_model.write_full_model(source, Path(scratch) / "model", dtype), out)
             copy_licences(Path(source.start.base_dir), out)
             onnx.load_onnx(out)
-            rate = _measure(source, out, lambda: judging.answer_by_onnxruntime(source, out))
-            return out, _report_loss(source, out, form, {form: rate}, check)
+            outcomes = _measure(source, out, lambda: judging.answer_by_onnxruntime(source, out))
+            return out, _report_loss(source, out, form, {form: outcomes}, check)
 
         merged_model = full_model.write_full_model(source, Path(scratch) / "model", dtype or "float16")
         f16_file = Path(scratch) / "f16.gguf"
@@ -115,7 +119,7 @@ def export_model(
             kind = quantize or "f16"
             file = files.keep(kind)
             files.measure(kind)
-    return file, _report_loss(source, out, kind.upper(), files.rates, check, quantize)
+    return file, _report_loss(source, out, kind.upper(), files.measured, check, quantize)
 
 
 def _resolve_quantisation(source: ExportSource, form: str, requested: str | None) -> str | None:
@@ -142,7 +146,7 @@ class _GgufFiles:
         self._model = model
         self._out = out
         self._quantiser = quantiser
-        self.rates: Rates = {}
+        self.measured: Measured = {}
         self.slowest_s = 0.0
         """The longest time that it took to make and measure a file."""
         self._files = {"f16": f16}
@@ -151,10 +155,10 @@ class _GgufFiles:
     def measure(self, kind: str) -> float:
         start_time = time.monotonic()
         file = self._load(kind)
-        rate = _measure(self.source, file, lambda: judging.answer_by_llama_cpp(self.source, file, self._model))
-        self.rates[kind.upper()] = rate
+        outcomes = _measure(self.source, file, lambda: judging.answer_by_llama_cpp(self.source, file, self._model))
+        self.measured[kind.upper()] = outcomes
         self.slowest_s = max(self.slowest_s, time.monotonic() - start_time)
-        return rate or 0.0
+        return estimate_mean(outcomes.values()).mean if outcomes else 0.0
 
     def discard(self, kind: str) -> None:
         self._files.pop(kind).unlink()
@@ -191,7 +195,7 @@ def _choose_smallest(files: _GgufFiles, baseline: float, deadline: Deadline | No
     min_rate = min(ref_rate, baseline + KEPT_SHARE * (ref_rate - baseline))
 
     def has_time() -> bool:
-        return not deadline or not files.rates or deadline.seconds_left > TIME_MARGIN * files.slowest_s
+        return not deadline or not files.measured or deadline.seconds_left > TIME_MARGIN * files.slowest_s
 
     def keeps_gain(kind: str) -> bool:
         is_kept = files.measure(kind) >= min_rate - 1e-9
@@ -203,25 +207,25 @@ def _choose_smallest(files: _GgufFiles, baseline: float, deadline: Deadline | No
     smallest, *larger_types = gguf.QUANTISATION_TYPES
     for kind in larger_types:
         if not ref_rate or not has_time():
-            return "f16" if "F16" in files.rates else larger_types[-1]
+            return "f16" if "F16" in files.measured else larger_types[-1]
         if keeps_gain(kind):
             may_try_smallest = kind == larger_types[0] and has_time()
             return smallest if may_try_smallest and keeps_gain(smallest) else kind
 
-    if "F16" not in files.rates and has_time():
+    if "F16" not in files.measured and has_time():
         files.measure("f16")
     return "f16"
 
 
-def _measure(source: ExportSource, written: Path, answer: Callable[[], judging.Answers]) -> float | None:
+def _measure(source: ExportSource, written: Path, answer: Callable[[], judging.Answers]) -> dict[str, Outcome]:
     if not source.tasks:
-        return None
+        return {}
     log.info("%s answers %d tasks", written.name, len(source.tasks))
-    return judging.measure_greedy_rate(source, answer())
+    return judging.judge_answers(source, answer())
 
 
 def _report_loss(
-    source: ExportSource, out: Path, name: str, rates: Rates, check: bool, quantize: str | None = None
+    source: ExportSource, out: Path, name: str, measured: Measured, check: bool, quantize: str | None = None
 ) -> str:
     """Write the solve rates to export.json, and return them as a sentence.
 
@@ -234,6 +238,8 @@ def _report_loss(
     if not source.tasks:
         return "not measured: a run's held-out tasks, or --prompts, would show what was lost"
 
+    estimates = {kind: estimate_mean(outcomes.values()) for kind, outcomes in measured.items() if outcomes}
+    rates = {kind: estimates[kind].mean if kind in estimates else None for kind in measured}
     result = {
         "format": name,
         "quantize": quantize,
@@ -243,9 +249,13 @@ def _report_loss(
     }
     (out / RESULT_FILE).write_text(json.dumps({**result, "tried": rates}, indent=1) + "\n", encoding="utf-8")
 
-    if name in rates and rates[name] is None:
+    if name in measured and name not in estimates:
         return "not measured: no answer could be judged"
     rate_phrases = [f"{source.greedy:.3f} as trained"] if source.greedy is not None else []
-    rate_phrases += [f"{rate:.3f} in {kind}" for kind, rate in rates.items() if rate is not None]
-    unmeasured_note = "" if name in rates else f"; {name} is kept, and was not measured"
-    return f"greedy on {len(source.tasks)} tasks: {', '.join(rate_phrases)}{unmeasured_note}"
+    rate_phrases += [f"{format_share(*estimate)} in {kind}" for kind, estimate in estimates.items()]
+    sentence = f"greedy on {len(source.tasks)} tasks: {', '.join(rate_phrases)}"
+    if name not in measured:
+        return f"{sentence}; {name} is kept, and was not measured"
+
+    comparison = compare_outcomes(source.outcomes, measured[name])
+    return f"{sentence}; for {name}, {comparison.describe_test()}" if comparison else sentence

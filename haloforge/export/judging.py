@@ -31,14 +31,15 @@ from haloforge.model.rendering import (
 )
 from haloforge.model.vision import count_max_images
 from haloforge.run.rollout import metrics
+from haloforge.stats.outcomes import Outcome
 
 Answers = Mapping[str, str]
 """The text of each answer, by the task's id."""
 PARALLEL_REQUESTS = 8
 
 
-def measure_greedy_rate(source: ExportSource, answers: Answers) -> float | None:
-    """Return the share of the source's tasks that these answers solve, or None if none could be verified."""
+def judge_answers(source: ExportSource, answers: Answers) -> dict[str, Outcome]:
+    """Return the outcome of each of the source's tasks whose answer could be verified."""
     rows = [RowAnswer(text, source.tasks[id_], id=id_) for id_, text in answers.items()]
     results = judge_texts(source.config, rows)
 
@@ -56,7 +57,7 @@ def measure_greedy_rate(source: ExportSource, answers: Answers) -> float | None:
             temperature=0.0,
         )
         verified.append(VerifiedSample(sample, result))
-    return metrics.summarise_evaluation(verified, source.tasks).get("greedy")
+    return metrics.collect_outcomes(verified, source.tasks, source.groups)
 
 
 def require_llama_cpp() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from contextlib import chdir, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -13,6 +13,7 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task, VerifiedSample
 from haloforge.core.sealing import unseal_secrets
+from haloforge.data.grouping import name_groups
 from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.split import add_test_set
 from haloforge.jobs.preparation.tasks import read_all_tasks, read_tasks_for
@@ -30,6 +31,8 @@ from haloforge.run.reports.status import read_status
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.rows import RolloutRows
 from haloforge.run.verifier_settings import digest_own_reward, has_reward_changed
+from haloforge.stats.interval import estimate_mean
+from haloforge.stats.outcomes import Outcome
 
 log = logging.getLogger("haloforge")
 
@@ -46,6 +49,10 @@ class ExportSource:
     greedy: float | None = None
     """The trained model's greedy solve rate on `tasks` before the export, if it is known."""
     run: RunFolder | None = None
+    groups: Mapping[str, Hashable] = field(default_factory=dict)
+    """The groups of related tasks, by id."""
+    outcomes: Mapping[str, Outcome] = field(default_factory=dict)
+    """The trained model's outcomes before the export, if the tasks are its run's."""
 
     @property
     def trained_for(self) -> str | None:
@@ -79,7 +86,7 @@ def find_source(name: str, prompts: str | None, max_tasks: int, config: RaftConf
     config = inherit_prompt_format(config or RaftConfig(), start)
     tasks = _take_first(read_tasks_for(config, prompts), max_tasks) if prompts else {}
     config = fit_to_context(config, start.base_dir) if tasks else config
-    return _decide_form(ExportSource(start, folder.name or "model", config, tasks))
+    return _decide_form(ExportSource(start, folder.name or "model", config, tasks, groups=name_groups(tasks)))
 
 
 def _decide_form(source: ExportSource) -> ExportSource:
@@ -102,7 +109,8 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
     source = ExportSource(start, folder.name, config, run=run)
 
     if prompts:
-        return replace(source, tasks=_take_first(read_tasks_for(config, prompts), max_tasks))
+        tasks = _take_first(read_tasks_for(config, prompts), max_tasks)
+        return replace(source, tasks=tasks, groups=name_groups(tasks))
     if not max_tasks:
         return source
 
@@ -115,22 +123,27 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
             has_new_reward = has_reward_changed(identity, digest_own_reward(config))
     except BadInput as e:
         raise BadInput(f"{e}. The run's tasks measure the export: name others with --prompts, or add --no-check") from e
-    held_out = add_test_set(get_split(run.statistics), own_tasks, named_sets)
+    split = get_split(run.statistics)
+    held_out = add_test_set(split, own_tasks, named_sets)
     if not held_out:
         return source
 
-    tasks = _take_first(next(iter(held_out.values())), max_tasks)
+    set_name = next(iter(held_out))
+    tasks = _take_first(held_out[set_name], max_tasks)
+    groups = split["groups"].get(set_name, {})
     if has_new_reward or config.verifier.args.get(TRL_FORM):
         cause = "the reward has changed since the run" if has_new_reward else "its answers cannot get TRL's form"
         log.warning("the export is not compared with the run's scores, because %s", cause)
-        return replace(source, tasks=tasks)
+        return replace(source, tasks=tasks, groups=groups)
 
     # Keep only the tasks that the selected checkpoint answered, so that both rates cover the same tasks.
     verified = [answer for answer in _greedy_answers(run) if answer.sample.prompt_id in tasks]
     answered_ids = {answer.sample.prompt_id for answer in verified}
     tasks = {id_: task for id_, task in tasks.items() if id_ in answered_ids}
-    greedy = metrics.summarise_evaluation(verified, tasks).get("greedy") if verified else None
-    return ExportSource(start, folder.name, config, tasks, greedy, run)
+
+    outcomes = metrics.collect_outcomes(verified, tasks, groups)
+    greedy = estimate_mean(outcomes.values()).mean if outcomes else None
+    return replace(source, tasks=tasks, greedy=greedy, groups=groups, outcomes=outcomes)
 
 
 def _greedy_answers(run: RunFolder) -> list[VerifiedSample]:

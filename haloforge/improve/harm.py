@@ -7,8 +7,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from haloforge.benchmark.comparing import compare_greedy, format_counts
 from haloforge.benchmark.experiment import Experiment
-from haloforge.benchmark.results import Result, count_solved, get_families
+from haloforge.benchmark.results import Result
 from haloforge.benchmark.steps import allow_failure
 from haloforge.improve.folder import ImproveFolder, Measurement
 from haloforge.improve.ordinary import OrdinaryEvaluator
@@ -18,15 +19,22 @@ from haloforge.trainer.scaling import is_scalable, scale_adapter
 SCALES = (75, 50)
 """An adapter that causes a regression is tried again at these percentages of its strength."""
 TOLERATED_REGRESSION = 0.05
-"""Losing this share of the ordinary validation tasks, or one task, is tolerated: any update changes a few answers."""
-MIN_JUDGING_FAMILIES = 6
-"""With fewer independent task families than this, validation can detect a large regression, but not a lack of gain."""
+"""Losing this share of the ordinary validation tasks, or one task, is tolerated: any update changes a few answers.
+
+The limit is no significance test, because on a few dozen tasks that would miss most regressions.
+"""
 
 
-def passes_validation(before: Result, after: Result, min_gain: int) -> bool:
-    """Whether `after` solves at least `min_gain` more tasks than `before`. With too few families, it may lose one."""
-    can_judge = len(set(get_families(before).values())) >= MIN_JUDGING_FAMILIES
-    return count_solved(after) - count_solved(before) >= (min_gain if can_judge else -1)
+def is_promising(before: Result, after: Result) -> bool:
+    """Whether a run would select the second model by these validation results. It does if no answer has changed."""
+    comparison = compare_greedy(before, after)
+    return comparison is not None and comparison.gain.is_promising
+
+
+def has_gained(before: Result, after: Result) -> bool:
+    """Whether the second model is promising and solves more, and so is worth an export."""
+    comparison = compare_greedy(before, after)
+    return comparison is not None and comparison.gain.is_promising and comparison.gain.mean > 0
 
 
 @dataclass(frozen=True)
@@ -90,14 +98,12 @@ class RegressionCheck:
             return None
         self.ordinary.validate(f"ordinary-validation-{model.name}", "--model", model)
         after = self.experiment.read(f"ordinary-validation-{model.name}")
-        if after is None:
+        comparison = compare_greedy(before, after) if after else None
+        if comparison is None:
             return None
 
-        solved_before = count_solved(before)
-        solved_after = count_solved(after)
-        tasks = len(before["problems"])
-        is_harmed = solved_before - solved_after > max(1, TOLERATED_REGRESSION * tasks)
-        return f"{solved_before} → {solved_after} of {tasks}" if is_harmed else ""
+        is_harmed = comparison.net_losses > max(1, TOLERATED_REGRESSION * comparison.tasks)
+        return format_counts(comparison) if is_harmed else ""
 
     def _is_good(self, model: Path) -> bool:
         """Whether a scaled adapter has no regression in general coding, and still passes validation."""
@@ -105,7 +111,7 @@ class RegressionCheck:
             return False
         name = f"validation-{model.name}"
         with allow_failure():
-            self.experiment.measure(name, "run", "--prompts", self.folder.validation, "--model", model)
+            self.experiment.measure_tasks(name, self.folder.validation, "--model", model)
         before = self.experiment.read(Measurement.VALIDATION_START)
         after = self.experiment.read(name)
-        return bool(before and after and passes_validation(before, after, min_gain=1))
+        return bool(before and after and has_gained(before, after))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import logging
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -35,8 +35,7 @@ from haloforge.improve.folder import (
     describe_options,
     write_settings,
 )
-from haloforge.improve.groups import store_groups
-from haloforge.improve.harm import Choice, RegressionCheck, passes_validation
+from haloforge.improve.harm import Choice, RegressionCheck, has_gained, is_promising
 from haloforge.improve.ordinary import OrdinaryEvaluator
 from haloforge.improve.tasks import TaskMaker
 from haloforge.improve.teacher import ask_teacher
@@ -101,7 +100,7 @@ class Pipeline:
 
         self._steps = Steps(folder)
         options = ("--config", self._folder.settings, "--samples", "0")
-        self._experiment = Experiment(folder, self._steps, self._folder.held_out, options)
+        self._experiment = Experiment(folder, self._steps, self._folder.held_out, options, training=self._folder.train)
         self._ordinary = OrdinaryEvaluator(self._folder, self._experiment)
         self._task_maker = TaskMaker(
             source=source,
@@ -206,7 +205,7 @@ class Pipeline:
             self._use_file("raft", "teacher_answers", folder.teacher_answers)
 
     def _measure_validation(self, name: Measurement, *options: str | Path) -> None:
-        self._experiment.measure(name, "run", "--prompts", self._folder.validation, *options)
+        self._experiment.measure_tasks(name, self._folder.validation, *options)
 
     def _forecast(self) -> None:
         """Raise RunStopped if RAFT cannot learn from the tasks, or not in the time that is left."""
@@ -275,17 +274,17 @@ class Pipeline:
             self._steps.run(FINE_TUNE_STEP, "sft", "train", "--config", folder.sft_settings, *deadline.format_option())
             with allow_failure():
                 self._measure_validation(Measurement.VALIDATION_FINE_TUNED, "--model", folder.sft)
-            if self._fine_tuning_passes(min_gain=0):
+            if self._fine_tuning_passes(is_promising):
                 from_sft = self._config.with_values({"model.name": None, "sft_checkpoint": str(folder.sft)})
                 write_settings(folder.raft_settings, from_sft)
         return folder.raft_settings if folder.raft_settings.exists() else folder.settings
 
-    def _fine_tuning_passes(self, min_gain: int) -> bool:
+    def _fine_tuning_passes(self, rule: Callable[[Result, Result], bool]) -> bool:
         """Whether a folder of 0.3.0 has a fine-tuned model that passes validation, or could not be validated."""
         before, after = map(self._experiment.read, (Measurement.VALIDATION_START, Measurement.VALIDATION_FINE_TUNED))
         if before is None or after is None:
             return self._steps.is_done(FINE_TUNE_STEP)
-        return passes_validation(before, after, min_gain)
+        return rule(before, after)
 
     # ── after training ──────────────────────────────────────────────────────────────────────────────────────────
 
@@ -293,13 +292,11 @@ class Pipeline:
         """Check the trained model for regressions, evaluate and export it, and return the summary."""
         folder = self._folder
         experiment = self._experiment
-        if not self._steps.is_done(REPORT_STEP):  # a finished report keeps its verdict
-            store_groups(folder, experiment)
 
         cycles = self._folder.list_cycles()
         raft_gained = bool(cycles) and RunFolder.read(folder.run).best.cycle > 0
-        has_gained = {folder.run: raft_gained, folder.sft: self._fine_tuning_passes(min_gain=1)}
-        choice = self._choose([stage for stage, gained in has_gained.items() if gained])
+        stages = {folder.run: raft_gained, folder.sft: self._fine_tuning_passes(has_gained)}
+        choice = self._choose([stage for stage, gained in stages.items() if gained])
         best_model = choice.locate_model(folder)
 
         reported = summary.choose_reported(folder, choice)

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
-from haloforge.benchmark.comparing import compare_results
+from haloforge.benchmark.comparing import compare_greedy, format_counts
 from haloforge.benchmark.results import Result, count_solved, list_kinds
 from haloforge.core.paths import format_path
 from haloforge.export.gguf import SMALLEST
@@ -17,7 +17,6 @@ from haloforge.improve.harm import Choice
 from haloforge.model.metadata import read_json_object
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.report import describe_references
-from haloforge.stats.paired_gain import CHANCE_LEVEL
 
 NOTICEABLE_REGRESSION = 3
 """Warn if this many ordinary tasks are lost. On a few dozen tasks, a significance test would miss most regressions."""
@@ -122,11 +121,13 @@ def describe_training(folder: ImproveFolder, choice: Choice) -> str:
 
 
 def describe_ordinary_code(before: Result, after: Result) -> str:
-    solved_before = count_solved(before)
-    solved_after = count_solved(after)
+    comparison = compare_greedy(before, after)
+    if comparison is None:
+        return ""
+
     name = "HumanEval tasks" if before["benchmark"] == "humaneval" else "built-in tasks (HumanEval was unavailable)"
-    counts = f"{solved_before} → {solved_after} of {len(before['problems'])} {name}."
-    if solved_before - solved_after >= NOTICEABLE_REGRESSION:
+    counts = f"{format_counts(comparison)} {name}."
+    if comparison.net_losses >= NOTICEABLE_REGRESSION:
         return f"Warning: the model got worse at general coding, {counts}"
     return f"General coding: {counts} So few tasks can miss a regression of ten points."
 
@@ -149,18 +150,18 @@ def describe_file(export: Path) -> str:
 
 def describe_gain(before: Result, after: Result) -> str:
     """Compare the greedy answers to the tasks that have a verdict in both results."""
-    difference = compare_results(before, after)
-    assert difference is not None, "both were measured with one file"
-    pairs = [(problem["greedy"], after["problems"][id_]["greedy"]) for id_, problem in before["problems"].items()]
-    was_solved = [old for old, new in pairs if None not in (old, new)]
+    comparison = compare_greedy(before, after)
+    if comparison is None:
+        return "No held-out task has a verdict both before and after training."
 
-    won = len(difference.won)
-    lost = len(difference.lost)
-    significant = f"{'better' if won > lost else 'worse'}, and statistically significant"
-    verdict = significant if difference.p_value < CHANCE_LEVEL else "not statistically significant"
+    verdict = "not statistically significant"
+    if comparison.gain.is_significant:
+        verdict = f"{'better' if comparison.is_better else 'worse'}, and statistically significant"
+
+    tasks = comparison.tasks
     return (
-        f"{sum(was_solved)} of {len(was_solved)} held-out tasks before, {sum(was_solved) + won - lost} now "
-        f"({won} won, {lost} lost): {verdict} (p = {difference.p_value:.2g})."
+        f"{comparison.before * tasks:.0f} of {tasks} held-out tasks before, {comparison.after * tasks:.0f} now "
+        f"({len(comparison.won)} won, {len(comparison.lost)} lost): {verdict} ({comparison.format_p_value()})."
     )
 
 
@@ -177,8 +178,8 @@ def describe_prompt(folder: ImproveFolder) -> str:
 
 def describe_doubt(before: Result, after: Result | None) -> str:
     """Warn unless the held-out tasks confirm the gain, since a small validation set can select a model by chance."""
-    difference = compare_results(before, after) if after else None
-    if difference and difference.is_clear_gain():
+    comparison = compare_greedy(before, after) if after else None
+    if comparison and comparison.is_better:
         return ""
     return (
         "The held-out tasks do not show that the new model is better, and it may be worse: keep the old one until a "

@@ -2,80 +2,86 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any
+import math
+from collections.abc import Mapping, Sequence
+from statistics import fmean
+from typing import Any, TypedDict
 
 from haloforge.core.records import VIOLATION
 from haloforge.run.folders.statistics import (
     CheckpointEntry,
     CycleEntry,
-    Evaluation,
     HeldOutFigures,
     Statistics,
-    get_split,
     has_reward_function,
 )
+from haloforge.run.reports.intervals import Metric, find_test_interval, find_validation_interval
 from haloforge.run.reports.tables import STAGES
-from haloforge.run.rollout.significance import compute_wilson_interval
+from haloforge.stats.interval import Interval
 
 Point = tuple[float, float, float, float]
 """Cycles done, share, and the two ends of its interval."""
+MAX_LINE_POINTS = 25
+"""A curve with more points than this is smoothed."""
 
 
-def compute_interval(share: float, half: float | None, tasks: int | None) -> tuple[float, float]:
-    """Return the ends of a share's 95% interval: by its stored half width, or else Wilson's if the tasks are known."""
-    half = half or 0.0
-    if tasks and not half:
-        low, high = compute_wilson_interval(share, tasks)
-    else:
-        low = share - half
-        high = share + half
-    return max(0.0, low), min(1.0, high)
+class Curve(TypedDict):
+    """A curve as static/charts.js draws it."""
+
+    points: list[Point]
+    line: list[Point]
+    """The points that the line and its band run through."""
+    window: int
+    """How many points are averaged into one point of the line."""
+
+
+def smooth_curves(curves: Mapping[str, list[Point]]) -> dict[str, Curve]:
+    return {name: smooth_curve(points) for name, points in curves.items()}
+
+
+def smooth_curve(points: list[Point]) -> Curve:
+    """Keep the first and the last point as they are, and average those between them."""
+    window = math.ceil(len(points) / MAX_LINE_POINTS)
+    if window <= 1:
+        return {"points": points, "line": points, "window": 1}
+
+    inner = points[1:-1]
+    means = []
+    for start in range(0, len(inner), window):
+        position, share, low, high = map(fmean, zip(*inner[start : start + window], strict=True))
+        means.append((position, share, low, high))
+    return {"points": points, "line": [points[0], *means, points[-1]], "window": window}
 
 
 def list_held_out_curves(statistics: Statistics) -> dict[str, dict[str, list[Point]]]:
     """Return the points of each curve, by held-out set and then by metric."""
-    sets: dict[str, dict[str, list[Point]]] = {}
+    sampled_title = "sampled" if has_reward_function(statistics) else "pass@1"
+    titles: dict[Metric, str] = {"greedy": "greedy", "pass_at_1": sampled_title}
     measured: list[tuple[float, HeldOutFigures]] = [(entry["cycle"], entry) for entry in statistics["cycles"]]
     measured += [(_find_position(entry), entry) for entry in statistics["checkpoints"]]
 
+    sets: dict[str, dict[str, list[Point]]] = {}
     for position, entry in sorted(measured, key=lambda pair: pair[0]):
         for name, figures in entry.get("eval", {}).items():
-            if has_reward_function(statistics):
-                _add_mean_rewards(sets.setdefault(name, {"greedy": [], "sampled": []}), position, figures)
-                continue
-
-            curves = sets.setdefault(name, {"greedy": [], "pass@1": []})
-            shares = {"greedy": figures.get("greedy"), "pass@1": figures.get("pass_at_1")}
-            half_widths = {"pass@1": figures.get("pass_at_1_ci")}
-            for metric, share in shares.items():
-                if share is not None:
-                    low, high = compute_interval(share, half_widths.get(metric), figures.get("prompts"))
-                    curves[metric].append((position, share, low, high))
+            curves = sets.setdefault(name, {title: [] for title in titles.values()})
+            for metric, title in titles.items():
+                if figures.get(metric) is not None:
+                    interval = find_test_interval(statistics, name, figures, metric)
+                    curves[title].append(_make_point(position, figures[metric], interval))
     return sets
 
 
-def _add_mean_rewards(curves: dict[str, list[Point]], position: float, figures: Evaluation) -> None:
-    if "greedy" in figures:
-        curves["greedy"].append(_make_point(position, figures["greedy"], figures["greedy_ci"]))
-    if "pass_at_1" in figures:
-        curves["sampled"].append(_make_point(position, figures["pass_at_1"], figures["pass_at_1_ci"]))
-
-
-def _make_point(position: float, mean: float, half: float | None = None) -> Point:
-    return position, mean, mean - (half or 0.0), mean + (half or 0.0)
+def _make_point(position: float, mean: float, interval: Interval | None = None) -> Point:
+    low, high = interval or (mean, mean)
+    return position, mean, low, high
 
 
 def list_validation_curve(statistics: Statistics) -> list[Point]:
     """Return the rate of each checkpoint on the validation tasks."""
-    split = get_split(statistics)
-    tasks = len(split["validation"] or split["groups"].get(split["validation_set"] or "", ()))
-    validated = [entry for entry in statistics["checkpoints"] if "validation" in entry]
-    if has_reward_function(statistics):
-        return [_make_point(_find_position(entry), entry["validation"]) for entry in validated]
     return [
-        (_find_position(entry), entry["validation"], *compute_interval(entry["validation"], None, tasks))
-        for entry in validated
+        _make_point(_find_position(entry), entry["validation"], find_validation_interval(statistics, entry))
+        for entry in statistics["checkpoints"]
+        if "validation" in entry
     ]
 
 

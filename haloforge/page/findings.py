@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from haloforge.page.samples import SampleIndex
-from haloforge.page.tasks import name_group
+from haloforge.page.tasks import TaskRow, name_group
 from haloforge.run.folders.statistics import (
     Checkpoint,
     Statistics,
@@ -16,7 +16,8 @@ from haloforge.run.folders.statistics import (
     has_reward_function,
 )
 from haloforge.run.reports.advice import FEW_HELD_OUT
-from haloforge.stats.paired_gain import Groups, estimate_gain, make_scores, number_groups
+from haloforge.stats.comparison import compare_outcomes
+from haloforge.stats.outcomes import Outcome, make_outcomes
 
 BETTER = "Better"
 WORSE = "Worse"
@@ -25,6 +26,9 @@ NOT_MEASURED = "Not measured"
 TOO_FEW = "Too few tasks to tell"
 NO_CHANGE = "No clear change"
 NO_GAIN = "No gain"
+
+TaskKey = tuple[str, int]
+"""A task's id, and the checksum of its prompt."""
 
 
 class Side(NamedTuple):
@@ -36,10 +40,27 @@ class Side(NamedTuple):
     label: str
     """The side's label in a sentence, such as "before training"."""
 
-    def find_greedy(self) -> dict[tuple[str, int], int]:
+    def find_greedy(self) -> dict[TaskKey, int]:
+        """Return the number of each held-out task's greedy answer."""
         entry = find_checkpoint_entry(self.statistics, self.checkpoint)
         has_cycle_files = entry is not None and entry.get("has_cycle_files")
         return self.samples.find_greedy(Checkpoint(self.checkpoint.cycle) if has_cycle_files else self.checkpoint)
+
+    def get_task(self, sample: int) -> TaskRow:
+        return self.samples.tasks.rows[self.samples.rows[sample].task]
+
+    def collect_outcomes(self, greedy: Mapping[TaskKey, int]) -> dict[TaskKey, Outcome]:
+        """Return the outcomes of these answers, with the groups that the run has stored."""
+        stored_groups = {name_group(name): members for name, members in get_split(self.statistics)["groups"].items()}
+        scores = {}
+        groups = {}
+        for key, sample in greedy.items():
+            scores[key] = self.samples.rows[sample].score
+            task = self.get_task(sample)
+            group_by_id = stored_groups.get(task.group, {})
+            if task.id in group_by_id:
+                groups[key] = group_by_id[task.id]
+        return make_outcomes(scores, groups)
 
 
 class Change(NamedTuple):
@@ -70,42 +91,33 @@ def compare_sides(first: Side, second: Side, sets: Collection[str] = ()) -> Find
     """Compare the second side with the first, on all common tasks or on those of some held-out sets."""
     before = first.find_greedy()
     after = second.find_greedy()
-    pairs = [Change(second.samples.rows[after[key]].task, before[key], after[key]) for key in before.keys() & after]
     if sets:
-        wanted_groups = {name_group(name) for name in sets}
-        pairs = [pair for pair in pairs if second.samples.tasks.rows[pair.task].group in wanted_groups]
-    if not pairs:
+        wanted_sets = {name_group(name) for name in sets}
+        after = {key: sample for key, sample in after.items() if second.get_task(sample).group in wanted_sets}
+
+    comparison = compare_outcomes(first.collect_outcomes(before), second.collect_outcomes(after))
+    if comparison is None:
         return Finding(NOT_MEASURED, f"no held-out task has a verdict both {first.label} and {second.label}.")
 
-    pairs.sort()
-    scores_before = make_scores(first.samples.rows[pair.before].score for pair in pairs)
-    scores_after = make_scores(second.samples.rows[pair.after].score for pair in pairs)
-    won = [pair for pair, change in zip(pairs, scores_after - scores_before, strict=True) if change > 0]
-    lost = [pair for pair, change in zip(pairs, scores_after - scores_before, strict=True) if change < 0]
-
-    groups = _find_groups(second, pairs)
-    gain = estimate_gain(scores_after, scores_before, groups)
-    if gain.is_significant:
-        word = BETTER if gain.mean > 0 else WORSE
+    if comparison.gain.is_significant:
+        word = BETTER if comparison.is_better else WORSE
     else:
-        word = TOO_FEW if len(pairs) < FEW_HELD_OUT else NO_CHANGE
+        word = TOO_FEW if comparison.tasks < FEW_HELD_OUT else NO_CHANGE
 
-    group_count = len(set(groups))
-    group_note = f", counted in {group_count:,} groups of related tasks" if group_count < len(pairs) else ""
-    p_value = "p < 0.0001" if gain.p_value < 1e-4 else f"p = {gain.p_value:.3g}"
-    tasks = f"{len(pairs):,} held-out tasks"
+    tasks = f"{comparison.tasks:,} held-out tasks"
     if has_reward_function(second.statistics):
-        figures = f"the mean reward on {tasks} is {scores_after.mean():.3f} {second.label}, {scores_before.mean():.3f}"
+        figures = f"the mean reward on {tasks} is {comparison.after:.3f} {second.label}, {comparison.before:.3f}"
     else:
-        figures = f"{scores_after.mean():.0%} of {tasks} are solved {second.label}, {scores_before.mean():.0%}"
-    significance = "significant" if gain.is_significant else "not significant"
-    reason = f"{figures} {first.label}; {len(won)} won and {len(lost)} lost is {significance} ({p_value}{group_note})."
-    return Finding(word, reason, sides=(first.label, second.label), won=won, lost=lost, tasks=len(pairs))
+        figures = f"{comparison.after:.0%} of {tasks} are solved {second.label}, {comparison.before:.0%}"
 
+    def list_changes(keys: Collection[TaskKey]) -> list[Change]:
+        return sorted(Change(second.samples.rows[after[key]].task, before[key], after[key]) for key in keys)
 
-def _find_groups(side: Side, pairs: Collection[Change]) -> Groups:
-    """Number the tasks' groups. Earlier releases stored no groups, so there each task is its own group."""
-    stored = get_split(side.statistics)["groups"]
-    group_of = {(name_group(name), id_): group for name, members in stored.items() for id_, group in members.items()}
-    tasks = [side.samples.tasks.rows[pair.task] for pair in pairs]
-    return number_groups(group_of.get((task.group, task.id), task) for task in tasks)
+    return Finding(
+        word,
+        reason=f"{figures} {first.label}; {comparison.describe_test()}.",
+        sides=(first.label, second.label),
+        won=list_changes(comparison.won),
+        lost=list_changes(comparison.lost),
+        tasks=comparison.tasks,
+    )

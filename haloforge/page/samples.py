@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
+from statistics import fmean
 from typing import Any, NamedTuple
 
 from haloforge.core.records import SCORED, UNDECIDED
@@ -43,6 +44,8 @@ class SampleRow(NamedTuple):
     language: str
     reward: float | None = None
     """A reward function's number."""
+    mean_reward: float | None = None
+    """The mean of this reward and the earlier ones of the same task and cycle, which the grid shows."""
 
     @property
     def score(self) -> float | None:
@@ -90,6 +93,8 @@ class SampleIndex:
         self._folder = folder
         self._sheets: dict[tuple[int, bool, int], _Sheet] = {}
         self._places: list[tuple[FollowedFile, int]] = []
+        self._rewards: dict[tuple[int, int], list[float]] = {}
+        """The rewards so far, by the task's number and the cycle."""
 
     @property
     def is_full(self) -> bool:
@@ -171,11 +176,16 @@ class SampleIndex:
             solved = _decide_solved(row, self.all_have_checks if task.has_checks is None else task.has_checks)
             sheet.numbers.append(len(self.rows))
             self._places.append((sheet.verdicts, offset))
-            reward = row["reward"] if row["status"] == SCORED else None
-            self.rows.append(SampleRow(*generated, sheet.cycle, sys.intern(row["status"]), solved, language, reward))
+            sample = SampleRow(*generated, sheet.cycle, sys.intern(row["status"]), solved, language)
+            self.rows.append(self._add_reward(sample, row["reward"]) if row["status"] == SCORED else sample)
 
         deque(new_ids, maxlen=0)  # reads the samples that still wait for a verdict
         sheet.unread = False
+
+    def _add_reward(self, sample: SampleRow, reward: float) -> SampleRow:
+        rewards = self._rewards.setdefault((sample.task, sample.cycle), [])
+        rewards.append(reward)
+        return sample._replace(reward=reward, mean_reward=fmean(rewards))
 
     def _read_samples(self, sheet: _Sheet) -> Iterator[str]:
         """Note each new sample in the sheet, and yield its id."""

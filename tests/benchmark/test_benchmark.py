@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import os
 import re
 import subprocess
@@ -52,7 +53,7 @@ def test_a_summary_has_the_documented_keys_and_keeps_trained_tasks_apart():
         *answers("c", "passed", "passed", "passed"),
     ]
     known = {id_: prompt(id_) for id_ in "abc"}
-    result = figures.summarise_outcomes(figures.collect_task_outcomes(all_of_them, known), ["c"], (1, 2))
+    result = figures.summarise_outcomes(figures.collect_task_outcomes(all_of_them, known, {}), ["c"], (1, 2))
     assert (result["tasks"], result["total"], result["passed"]) == (2, 3, 1)
     assert result["pass_rate"] == pytest.approx(1 / 3), "the share of samples that pass"
     assert result["pass_at_k"] == {"1": 0.25, "2": 1.0}, "a task with fewer samples than k is not in that figure"
@@ -62,8 +63,6 @@ def test_a_summary_has_the_documented_keys_and_keeps_trained_tasks_apart():
 
 
 def test_a_difference_says_what_was_won_and_whether_it_may_be_chance():
-    assert comparing.mcnemar(0, 0) == 1
-    assert comparing.mcnemar(8, 1) == pytest.approx(2 * 10 / 2**9)
     known = {str(n): prompt(str(n)) for n in range(12)}
     before, after = [], []
     for id_ in known:
@@ -71,18 +70,18 @@ def test_a_difference_says_what_was_won_and_whether_it_may_be_chance():
         before += answers(id_, "wrong_answer" if right else "passed", "wrong_answer", cut_off=int(id_) < 3)
         after += answers(id_, "passed", "passed" if right else "wrong_answer")
     results = [
-        figures.summarise_outcomes(figures.collect_task_outcomes(drawn, known), [], (1,)) for drawn in (before, after)
+        figures.summarise_outcomes(figures.collect_task_outcomes(drawn, known, {}), [], (1,))
+        for drawn in (before, after)
     ]
     found = comparing.compare_results(*results)
-    assert (len(found.won), found.lost, found.won_cut_off) == (10, (), 3)
-    assert found.p_value < 0.01
-    assert found.pass_at_1 == pytest.approx(10 / 12)
-    assert found.interval[0] < 10 / 12 < found.interval[1] + 1e-9
+    assert (len(found.greedy.won), found.greedy.lost, found.won_cut_off) == (10, [], 3)
+    assert found.sampled.gain.mean == pytest.approx(10 / 12)
+    assert 0 < found.sampled.interval[0] < 10 / 12 < found.sampled.interval[1] <= 1
     words = comparing.format_difference(
         results[0], {**results[1], "settings": {"temperature": 1.0}}, ("before", "after")
     )
     assert "  not measured alike: temperature differ" in words
-    assert "  greedy: 10 won, 0 lost (significant, p = 0.00195)" in words
+    assert f"  greedy: 10 won, 0 lost (significant, p = {math.erfc(9 / math.sqrt(20)):.3g})" in words
     assert comparing.compare_results(results[0], {"pass_at_k": {"1": 0.5}}) is None, "a result of halo-forge"
 
 

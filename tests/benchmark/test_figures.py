@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import statistics
+import math
 
 import pytest
 
@@ -16,7 +16,9 @@ from haloforge.core.records import Case, Sample, Solution, Task, VerifiedSample,
 def measure(solved, copies=1):
     """Ten functions with so many tasks of each kind."""
     outcomes = {
-        f"{n}/{kind}/{copy}": TaskOutcome(1, n < solved, 0, n < solved, False, kind, "python", f"f{n}", n < solved // 2)
+        f"{n}/{kind}/{copy}": TaskOutcome(
+            1, n < solved, 0, n < solved, False, kind, "python", f"f{n}", n < solved // 2, group=f"f{n}"
+        )
         for n in range(10)
         for kind in ("gap", "repair")
         for copy in range(copies)
@@ -28,10 +30,14 @@ def measure(solved, copies=1):
 def test_more_tasks_of_the_same_functions_make_nothing_surer(copies):
     result = measure(4, copies)
     assert (result["greedy"], result["exact"], result["functions"]) == (0.4, 0.2, 10)
-    assert result["greedy_ci"] == pytest.approx(1.96 * statistics.stdev([1] * 4 + [0] * 6) / 10**0.5)
+    # Wilson's interval for 4 of 10 is 0.168 to 0.687, and the continuity correction adds 0.05 to each end.
+    assert result["intervals"]["greedy"] == pytest.approx([0.118, 0.737], abs=1e-3)
+    assert result["greedy_ci"] == pytest.approx((0.737 - 0.118) / 2, abs=1e-3)
+
     difference = compare_results(measure(1, copies), result)
-    assert (len(difference.won), difference.p_value) == (6 * copies, 2 / 2**3)
-    assert difference.interval == compare_results(measure(1), measure(4)).interval
+    assert len(difference.greedy.won) == 6 * copies
+    assert difference.greedy.gain.p_value == pytest.approx(math.erfc(2 / math.sqrt(6)))
+    assert difference.sampled.interval == pytest.approx(compare_results(measure(1), measure(4)).sampled.interval)
 
 
 def test_models_are_ranked_as_a_whole_and_by_kind():
@@ -72,7 +78,7 @@ def summarise_statuses(task, statuses, level="ns"):
     for index, status in enumerate(statuses):
         sample = Sample(str(index), task.id, 0, index, "", (), (), "stop", temperature=min(index, 1))
         verified.append(VerifiedSample(sample, VerifyResult(status == "passed", 0.0, "", status=status, level=level)))
-    return summarise_outcomes(collect_task_outcomes(verified, {task.id: task}), (), ())
+    return summarise_outcomes(collect_task_outcomes(verified, {task.id: task}, {}), (), ())
 
 
 def test_the_compile_rate_stands_beside_the_pass_rate_for_programs_only():

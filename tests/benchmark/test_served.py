@@ -323,8 +323,8 @@ def test_compare_writes_a_page_with_intervals_and_the_tasks_that_differ(service,
     assert "differ: 2 of 3" in page.text
     assert [word in page.text for word in ("Write square", "</pre><script>", "Write double")] == [True, True, False]
     assert page.text.index("good") < page.text.index("<img"), "the best comes first"
-    # Wilson's interval of 3 in 3 begins at 3 / (3 + 1.96²).
-    assert ("i", "left: 43.8%; width: 56.2%") in page.tags
+    # Wilson's interval of 3 in 3 begins at 3 / (3 + 1.96²), and the continuity correction takes off 1/6.
+    assert ("i", "left: 27.2%; width: 72.8%") in page.tags
     assert CliRunner().invoke(app, ["benchmark", "compare", *results, f"--output={results[1]}"]).exit_code == 2
 
 

@@ -241,7 +241,7 @@ def test_the_score_with_white_pictures_counts_greedy_answers(tmp_path):
     given = [judged(id_, 0, status) for id_, status in (("a", "passed"), ("b", "wrong_answer"), ("c", "passed"))]
     given = [replace(one, sample=replace(one.sample, temperature=0.0)) for one in given]
     del known["c"]
-    found = compute_blank_figures(given, known)
+    found = compute_blank_figures(given, known, {})
     assert (found["tasks"], found["greedy"]) == (2, 0.5)
 
 

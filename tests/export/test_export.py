@@ -201,7 +201,7 @@ def test_an_adapter_of_a_model_from_the_hub_names_it_and_loads_without_our_cache
     ]
     make_portable(adapter, base, "mine", {"run": {}, "best_cycle": 1, "cycles": cycles, "checkpoints": []})
     card = (adapter / "README.md").read_text()
-    assert all(text in card for text in ("base_model: owner/model\n", f"(revision {COMMIT})", "| 1 | 0.750 |"))
+    assert all(text in card for text in ("base_model: owner/model\n", f"(revision {COMMIT})", "| 1 | 0.750 ["))
     assert str(tmp_path) not in card + (adapter / "adapter_config.json").read_text()
     assert f"serve owner/model --revision {COMMIT} --enable-lora" in format_serve_command(adapter)
     assert resolve_start_point(adapter, base).base_dir == str(base)

@@ -17,6 +17,7 @@ from haloforge.export.modelfile import build_modelfile
 from haloforge.model.checkpoint import find_model
 from haloforge.model.infill import INFILL_FORMATS
 from haloforge.model.rendering import load_tokenizer
+from haloforge.stats.outcomes import make_outcomes
 from tests.support.published_layouts import build_published_model
 from tests.support.published_tokenizers import read_trl_template
 from tests.support.tiny_models import build_adapter, build_model, build_tokenizer
@@ -48,7 +49,7 @@ def test_the_smallest_file_that_keeps_the_gain_stays(tmp_path, monkeypatch, home
     monkeypatch.setattr(gguf, "quantise", lambda whole, file, kind, quantiser: file.write_text(kind))
     monkeypatch.setattr(gguf, "load_gguf", lambda file: loaded.append(file.read_text()))
     monkeypatch.setattr(judging, "answer_by_llama_cpp", lambda source, file, model: file.read_text())
-    monkeypatch.setattr(judging, "measure_greedy_rate", lambda source, kind: rates[kind])
+    monkeypatch.setattr(judging, "judge_answers", lambda source, kind: make_outcomes({"task": rates[kind]}, {}))
     model, out = str(build_model(tmp_path / "m", "llama")), tmp_path / "out"
     file, said = job.export_model(model, "gguf", str(out), quantize="smallest", prompts=TASKS, **options)
     assert [*out.glob("*.gguf")] == [file] == [out / f"m-{kept}.gguf"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import random
 import re
 import shutil
@@ -25,6 +26,7 @@ from haloforge.core.fingerprints import fingerprint
 from haloforge.demo import functions
 from haloforge.export import preflight
 from haloforge.improve import defaults, pipeline
+from haloforge.improve.harm import has_gained
 from haloforge.improve.pipeline import Pipeline
 from haloforge.jobs.preparation.references import collect_references
 from haloforge.judge.tasks.prompts import read_prompts
@@ -76,8 +78,6 @@ class FakeCommands:
         """How many of ten tasks each measurement solves; 1 if it is not listed."""
         self.exit_code, self.stops_after_cycles = 3, False
         self.task_s, self.functions = 0.1, 10
-        self.has_real_ids = False
-        """Whether the held-out results name the file's tasks, and not ten mined ones."""
 
     def improve(self, hours=8, teacher=(), **settings):
         settings["model.name"] = str(self.model)
@@ -119,14 +119,12 @@ class FakeCommands:
     def measure(self, output, given):
         solved, rest = (
             self.solved.get(output.stem, 1),
-            {"greedy_cut_off": False, "samples": 0, "passed": 0, "cut_off": 0},
+            {"greedy_cut_off": False, "samples": 0, "passed": 0, "cut_off": 0, "language": "c"},
         )
         tasks = read_prompts(given["--prompts"]) if output.stem in ("tried", "replay") else []
-        is_real = self.has_real_ids and output.stem in ("before", "after")
-        named_tasks = read_prompts(given["--prompts"]) if is_real else tasks
-        ids = [task.id for task in named_tasks] or map(str, range(10))
+        ids = [task.id for task in tasks] or map(str, range(10))
         problems = {
-            id: {"greedy": n < solved, "category": "gap", "family": "" if is_real else f"f{n % self.functions}", **rest}
+            id: {"greedy": n < solved, "category": "gap", "family": f"f{n % self.functions}", **rest}
             for n, id in enumerate(ids)
         }
         about = {
@@ -640,20 +638,20 @@ def test_the_whole_way_from_a_project_with_a_public_model(tmp_path, monkeypatch)
     assert (again.endswith(summary), "$ haloforge" in again) == (True, False)
 
 
-@pytest.mark.parametrize("is_reported", [False, True])
-def test_related_held_out_tasks_count_once_unless_the_folder_has_its_report(fake, monkeypatch, is_reported):
-    rows = [json.loads(line) for line in write_tasks(fake.tasks, 48).read_text().splitlines()]
-    rows = [row | {"id": f"t{n}", "reference": f"int main() {{ return {n // 4}; }}"} for n, row in enumerate(rows)]
-    fake.tasks.write_text("".join(json.dumps(row) + "\n" for row in rows))
-    fake.has_real_ids = True
-    fake.solved |= {"before": 0, "after": 8}
-    if is_reported:
-        with monkeypatch.context() as earlier_release:
-            earlier_release.setattr(pipeline, "store_groups", lambda *_: None, raising=False)
-            fake.improve()
+def test_related_held_out_tasks_count_once_and_are_found_beside_the_training_tasks(fake):
+    fake.functions = 3
+    p_value = math.erfc((7 - 2) / math.sqrt(2 * (3**2 + 2**2 + 2**2)))  # the three functions win 3, 2 and 2 tasks
+    assert f"not statistically significant (p = {p_value:.3g}, counted in 3 groups" in fake.improve()
+    for name in ("before", "after", "validation-before"):
+        assert fake.lines[name]["--group-with"] == str(fake.folder / "train.jsonl")
 
-    summary = fake.improve()
-    won = read_prompts(fake.folder / "heldout.jsonl")[:8]
-    observations = 8 if is_reported else len({task.reference for task in won})
-    assert f"(p = {2 / 2**observations:.2g})" in summary.splitlines()[0]
-    assert f"p = {2 / 2**observations:.3g}" in (fake.folder / "report.html").read_text()
+
+@pytest.mark.parametrize(("won", "lost", "is_worth_it"), [(1, 0, True), (0, 0, False), (6, 5, False), (7, 5, True)])
+def test_a_scaled_adapter_needs_the_lead_in_validation_that_a_run_asks_for(won, lost, is_worth_it):
+    """That is a third of a standard error: with 11 changed tasks, a lead of 1.1."""
+
+    def make_result(solved):
+        rest = {"greedy_cut_off": False, "samples": 0, "passed": 0, "cut_off": 0}
+        return {"problems": {str(n): {"greedy": n in solved, **rest} for n in range(20)}}
+
+    assert has_gained(make_result(range(lost)), make_result(range(lost, lost + won))) == is_worth_it

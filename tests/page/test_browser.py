@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
@@ -12,6 +13,7 @@ from benchmarks.made_up_run import MadeUpRun
 from haloforge.judge.judge import close_judges
 from haloforge.page.report import write_report
 from haloforge.page.serving import serve_page
+from tests.support.fake_runs import Following, make_scored, play
 from tests.support.page_runs import COMPILER_WORDS, play_run, start_fake_driver
 
 pytestmark = [
@@ -161,6 +163,17 @@ def test_a_named_validation_set_has_one_chart(visit, tmp_path):
 
     see(page, "#curves .card", re.compile("^Validation tasks.*greedy 75%.*pass@1 75%"))
     assert page.locator("#curves .spread b").all_inner_texts() == ["Validation tasks", "Training samples"]
+
+
+def test_a_cell_of_the_grid_shows_its_mean_reward(visit, tmp_path):
+    generator = Following(lambda request, _: "good" if request.index == 0 else "bad")
+    with ThreadPoolExecutor() as other:  # Playwright keeps an event loop in this thread
+        other.submit(play, make_scored(tmp_path / "run", generator, num_cycles=1)).result()
+
+    page = visit(tmp_path / "run", live=False)
+    page.select_option("[name=group]", "training")
+    see_count(page, 9 * 4)
+    assert page.locator("#grid td").first.get_attribute("title") == f"cycle 1: mean reward {(-1 + 3 * -5) // 4}"
 
 
 def test_without_javascript_there_are_the_sentence_and_a_hint(visit, runs):

@@ -19,10 +19,11 @@ from benchmarks.made_up_run import MadeUpRun
 from haloforge.core.records import Case
 from haloforge.judge.judge import close_judges
 from haloforge.page import following, samples
-from haloforge.page.curves import compute_wilson_interval
+from haloforge.page.curves import smooth_curve
 from haloforge.page.updates import make_update
 from haloforge.page.watched import watch_runs
 from haloforge.progress.stages import Stage
+from haloforge.run.folders.statistics import make_split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE, write_excerpts
 from tests.support.cli import app
 from tests.support.fakes import prompt
@@ -98,10 +99,23 @@ def test_answers_with_help_or_without_a_verdict_are_in_no_pair(copy):
     assert re.search("of 10 held-out .* 7 won and 1 lost", say(copy))
 
 
-def test_an_interval_has_a_width_where_all_tasks_are_solved():
-    low, high = compute_wilson_interval(1.0, 12)
-    assert (1 - low) / (low * (1 - low) / 12) ** 0.5 == pytest.approx(1.96)
-    assert high == pytest.approx(1)
+def test_the_rates_of_an_earlier_release_get_intervals_by_its_stored_groups(copy):
+    file = copy / "raft_statistics.json"
+    statistics = json.loads(file.read_text())
+    statistics["run"]["split"] = make_split() | {"groups": {"seen": {f"h/{n}": n // 4 for n in range(12)}}}
+    for entry in statistics["cycles"]:
+        del entry["eval"]["seen"]["intervals"]
+    file.write_text(json.dumps(statistics))
+
+    # All are solved after cycle 1. Wilson's interval for 3 of 3 begins at 0.438, before the continuity correction.
+    points = look(copy)["summary"]["held_out"][0]["curves"]["greedy"]["points"]
+    assert points[1] == pytest.approx((1, 1, 0.438 - 1 / 6, 1), abs=1e-3)
+
+
+def test_a_long_curve_is_smoothed_between_its_ends():
+    curve = smooth_curve([(cycle, cycle % 2, 0, 1) for cycle in range(50)])
+    assert [share for _, share, _, _ in curve["line"]] == [0, *[0.5] * 24, 1]
+    assert curve["window"] == 2
 
 
 def test_runs_are_compared_at_their_last_common_cycle_on_tasks_that_are_the_same(finished, tmp_path):

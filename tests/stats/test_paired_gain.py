@@ -1,11 +1,11 @@
-"""The one estimate by which a run compares two models."""
+"""The one test by which two models are compared."""
 
 from __future__ import annotations
 
 import numpy as np
 import pytest
 
-from haloforge.run.rollout.significance import mcnemar
+from benchmarks.bench_statistics import compute_mcnemar_p
 from haloforge.stats.paired_gain import Gain, estimate_gain, number_groups
 
 
@@ -18,8 +18,8 @@ def estimate(changes, groups=None):
 def test_on_passes_and_failures_it_agrees_with_mcnemars_exact_test(won, lost):
     gain = estimate([1] * won + [-1] * lost + [0] * 100)
     assert gain.mean == pytest.approx((won - lost) / (won + lost + 100))
-    assert gain.p_value == pytest.approx(mcnemar(won, lost), abs=0.012)
-    assert gain.is_significant == (mcnemar(won, lost) < 0.05)
+    assert gain.p_value == pytest.approx(compute_mcnemar_p(won, lost), abs=0.012)
+    assert gain.is_significant == (compute_mcnemar_p(won, lost) < 0.05)
 
 
 def test_the_tasks_of_one_group_count_as_one_observation():

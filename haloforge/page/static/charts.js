@@ -2,7 +2,6 @@
 import { fill, make, makeSvg, nameCycle } from "dom";
 
 const MAX_DOTS = 16;
-const MAX_POINTS = 25;
 const addUp = (values) => values.reduce((sum, value) => sum + value, 0);
 const pickColour = (series) => `var(--series-${series})`;
 const formatShare = (share) => `${Math.round(100 * share)}%`;
@@ -34,17 +33,6 @@ function makePlot(label, lastCycle, placeCycle, nameLevel) {
 
 const makeStretched = (...shapes) => makeSvg("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none" }, shapes);
 
-/** The first and the last point as they are, and between them the mean of every `size` points. */
-function averagePoints(points, size) {
-  const inner = points.slice(1, -1);
-  const means = [];
-  for (let at = 0; at < inner.length; at += size) {
-    const some = inner.slice(at, at + size);
-    means.push(some[0].map((_, field) => addUp(some.map((point) => point[field])) / some.length));
-  }
-  return [points[0], ...means, points.at(-1)];
-}
-
 /** A vertical axis: `place` maps a value to the range 0 to 1, and the other functions format labels. */
 const SHARES = {
   place: (share) => share,
@@ -66,10 +54,10 @@ function fitRewards(points) {
   };
 }
 
-function drawCurve(points, size, series, placeCycle, axis) {
+function drawCurve(curve, series, placeCycle, axis) {
   const colour = pickColour(series);
-  const trace = (field) =>
-    averagePoints(points, size).map((point) => `${placeCycle(point[0])},${100 - 100 * axis.place(point[field])}`);
+  const { points } = curve;
+  const trace = (field) => curve.line.map((point) => `${placeCycle(point[0])},${100 - 100 * axis.place(point[field])}`);
   const band = makeSvg("polygon", { points: [...trace(2), ...trace(3).reverse()].join(" "), fill: colour });
   const line = makeSvg("polyline", { points: trace(1).join(" "), stroke: colour });
   const dots = (points.length > MAX_DOTS ? points.slice(-1) : points).map(([cycle, share]) =>
@@ -78,23 +66,22 @@ function drawCurve(points, size, series, placeCycle, axis) {
   return [makeStretched(band, line), ...dots];
 }
 
-/** A card with curves, each [name, points]. The legend shows the last cycle's values, or those under the pointer. */
+/** A card with curves, each [name, curve]. The legend shows the last cycle's values, or those under the pointer. */
 export function makeChart(title, named, note, showsRewards = false) {
-  const curves = named.filter(([, points]) => points.length);
+  const curves = named.filter(([, curve]) => curve?.points.length);
   if (!curves.length) return null;
-  const cycles = curves.flatMap(([, points]) => points.map(([cycle]) => cycle));
+  const cycles = curves.flatMap(([, { points }]) => points.map(([cycle]) => cycle));
   const last = Math.max(1, ...cycles);
   const placeCycle = (cycle) => (100 * cycle) / last;
-  const axis = showsRewards ? fitRewards(curves.flatMap(([, points]) => points)) : SHARES;
+  const axis = showsRewards ? fitRewards(curves.flatMap(([, { points }]) => points)) : SHARES;
   const plot = makePlot(`${title}, by cycle`, last, placeCycle, axis.nameLevel);
-  const size = Math.ceil(Math.max(...curves.map(([, points]) => points.length)) / MAX_POINTS);
-  const drawn = curves.map(([, points], series) => drawCurve(points, size, series, placeCycle, axis));
+  const drawn = curves.map(([, curve], series) => drawCurve(curve, series, placeCycle, axis));
   plot.append(...drawn.reverse().flat());
 
   const [when, legend] = [make("span", { class: "soft" }), make("div", { class: "legend soft" })];
   function showFigures(near) {
     const cycle = cycles.reduce((a, b) => (Math.abs(a - near) <= Math.abs(b - near) ? a : b));
-    const keys = curves.map(([name, points], series) => {
+    const keys = curves.map(([name, { points }], series) => {
       const [, share, low, high] = points.find((point) => point[0] === cycle) ?? [];
       const interval = high > low && ` (${axis.nameInterval(low, high)})`;
       return makeKey(series, name, share === undefined ? "–" : axis.name(share), interval);
@@ -106,7 +93,8 @@ export function makeChart(title, named, note, showsRewards = false) {
   plot.onpointerleave = () => showFigures(last);
   showFigures(last);
   const head = make("div", { class: "spread" }, make("b", {}, title), when);
-  const averaged = size > 1 && ` Lines are means of ${size} measurements.`;
+  const size = Math.max(...curves.map(([, curve]) => curve.window));
+  const averaged = size > 1 && ` Lines are means of up to ${size} measurements.`;
   return make("div", { class: "card" }, head, legend, plot, make("p", { class: "soft" }, note, averaged));
 }
 

@@ -15,9 +15,9 @@ function pickStep(solved, decided) {
 
 /** What a cell shows of its samples: a class for its colour, a short text, and the same in words. */
 function summarise(samples) {
-  const rewards = samples.map((sample) => sample.reward).filter(Number.isFinite);
-  if (rewards.length) {
-    const mean = rewards.reduce((sum, reward) => sum + reward) / rewards.length;
+  const scored = samples.find((sample) => Number.isFinite(sample.reward));
+  if (scored) {
+    const mean = scored.task.meanRewards.get(scored.cycle); // of the whole cell, whatever the filters hide
     return { look: "step-none", text: `${+mean.toPrecision(2)}`, outcome: `mean reward ${+mean.toPrecision(4)}` };
   }
 

@@ -30,18 +30,20 @@ export class Run {
   }
 
   #addTask([id, title, group, heldOut, kind, , hasChecks]) {
-    this.tasks.push({ number: this.tasks.length, id, title, group, heldOut, kind, hasChecks, cells: new Map() });
+    const number = this.tasks.length;
+    this.tasks.push({ number, id, title, group, heldOut, kind, hasChecks, cells: new Map(), meanRewards: new Map() });
     this.choices.group.add(group);
     this.choices.kind.add(kind);
   }
 
-  #addSample([taskNumber, name, temperature, fewShot, cutOff, cycle, status, solved, language, reward]) {
+  #addSample([taskNumber, name, temperature, fewShot, cutOff, cycle, status, solved, language, reward, meanReward]) {
     const [number, task] = [this.samples.length, this.tasks[taskNumber]];
     const sample = { number, task, name, temperature, fewShot, cutOff, cycle, status, solved, language, reward };
     if (!task.cells.has(cycle)) task.cells.set(cycle, []);
     const cell = task.cells.get(cycle);
     const earlier = cell.findIndex((other) => other.name === name);
     cell[earlier < 0 ? cell.length : earlier] = sample;
+    if (meanReward !== null) task.meanRewards.set(cycle, meanReward);
     this.samples.push(sample);
     this.choices.status.add(status);
     this.choices.language.add(language);

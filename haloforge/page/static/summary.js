@@ -48,7 +48,7 @@ export function showComparison(run, other, finding) {
     const others = other.summary.held_out.find((set) => set.name === name)?.curves;
     const pairCurves = (figure) => [
       [run.name, curves[figure]],
-      [other.name, others[figure] ?? []],
+      [other.name, others[figure]],
     ];
     const chart = (figure) => makeChart(`${name}, ${figure}`, pairCurves(figure), BANDS, run.summary.shows_rewards);
     return others && Object.keys(curves).map(chart);

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Literal, NamedTuple, NotRequired, Required, TypedDict
 
+from haloforge.stats.interval import Interval
+
 SAMPLES_PER_REFERENCE = 4
 """In the run's sample count, a reference counts as this many samples: every reference is trained on, most samples are
 not."""
-
-
 REWARD = "reward"
 """The criterion when a reward function scores the samples. Pass rates are then replaced by mean rewards, and a training
 sample counts as solved if its reward is above its prompt's mean."""
@@ -46,10 +46,12 @@ class Evaluation(TypedDict, total=False):
     greedy: float
     """Share of the prompts that greedy decoding solves."""
     greedy_ci: float | None
-    """Half width of the 95% interval over the prompts; None for a single prompt."""
+    """Half of the width of the interval in `intervals`."""
     pass_at_1: float
     """Mean share of solved samples at temperature 1, over the prompts."""
     pass_at_1_ci: float | None
+    intervals: dict[str, Interval | None]
+    """The ends of the 95% intervals of `greedy` and `pass_at_1`. Read them with run/reports/intervals.py."""
     greedy_lenient: float
     """The greedy share if the presentation of a query's rows is ignored; SQL only."""
     greedy_with_help: float
@@ -184,6 +186,8 @@ class CheckpointEntry(HeldOutFigures, total=False):
     gain: float
     error: float
     """The paired gain over the starting model on those tasks, and its standard error."""
+    intervals: dict[str, Interval | None]
+    """The ends of the 95% intervals of `validation` and `gain`."""
     clear_loss: str
     """Describes the regression from the best earlier checkpoint, if that was significant."""
     is_closing: bool

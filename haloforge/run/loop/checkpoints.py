@@ -32,7 +32,10 @@ from haloforge.run.loop.final_model import link_final_model, remove_unneeded_mod
 from haloforge.run.loop.resuming import find_average
 from haloforge.run.loop.training_prompts import parse_prompt_id
 from haloforge.run.rollout.verified import compute_score
-from haloforge.stats.paired_gain import Scores, estimate_gain, make_scores, number_groups
+from haloforge.stats.comparison import compare_outcomes
+from haloforge.stats.interval import estimate_mean
+from haloforge.stats.outcomes import Outcome, make_outcomes
+from haloforge.stats.paired_gain import Scores, make_scores, number_groups
 
 log = logging.getLogger("haloforge")
 
@@ -197,9 +200,10 @@ class Checkpoints:
         log.info("best checkpoint so far: the model %s", self.folder.best.moment)
 
     def _record_gain(self, entry: CheckpointEntry, scores: Scores) -> None:
-        if "validation" in entry:
-            gain = estimate_gain(scores, self._lineage.start.scores, self._lineage.groups)
-            entry |= {"gain": gain.mean, "error": gain.error}
+        comparison = compare_outcomes(self._make_outcomes(self._lineage.start.scores), self._make_outcomes(scores))
+        if comparison:
+            entry |= {"gain": comparison.gain.mean, "error": comparison.gain.error}
+            entry["intervals"]["gain"] = comparison.interval
 
     def _record_regression(self, newest: CheckpointEntry) -> None:
         regression = self._lineage.find_regression(look=len(self._list_validated_counts()))
@@ -258,8 +262,10 @@ class Checkpoints:
 
     def _record_mean(self, entry: CheckpointEntry, scores: Scores) -> None:
         checkpoint = get_checkpoint(entry)
-        if not np.isnan(scores).all():
-            entry["validation"] = float(np.nanmean(scores))
+        outcomes = self._make_outcomes(scores)
+        if outcomes:
+            estimate = estimate_mean(outcomes.values())
+            entry |= {"validation": estimate.mean, "intervals": {"validation": estimate.interval}}
             log.info("validation %s: greedy %.3f", checkpoint.moment, entry["validation"])
             if not checkpoint.update:
                 self.folder.cycle(checkpoint.cycle)["validation"] = entry["validation"]
@@ -278,16 +284,22 @@ class Checkpoints:
                 scores[task.id] = compute_score(row["status"], row["reward"], row["metadata"], task.has_checks)
         return make_scores(scores.values())
 
+    def _make_outcomes(self, scores: Scores) -> dict[str, Outcome]:
+        return make_outcomes(dict(zip(self.tasks, scores, strict=True)), self._groups)
+
+    @property
+    def _groups(self) -> dict[str, int]:
+        """The number of each validation task's group, by id."""
+        split = get_split(self.folder.statistics)
+        return split["groups"].get(split["validation_set"] or VALIDATION_SET, {})
+
     @property
     def _entries(self) -> list[CheckpointEntry]:
         return self.folder.statistics["checkpoints"]
 
     @cached_property
     def _lineage(self) -> Lineage:
-        split = get_split(self.folder.statistics)
-        group_of = split["groups"].get(split["validation_set"] or VALIDATION_SET, {})
-        groups = number_groups(group_of.get(id_, id_) for id_ in self.tasks)
-
+        groups = number_groups(self._groups.get(id_, id_) for id_ in self.tasks)
         lineage = Lineage(self._read_candidate(self._entries[0]), groups)
         for entry in self._entries[1:]:
             if not entry.get("is_abandoned"):

@@ -165,7 +165,10 @@ class Evaluator:
 
     def _record_figures(self, checkpoint: Checkpoint, verified: Sequence[VerifiedSample]) -> None:
         entry = find_test_figures(self.folder.statistics, checkpoint)
-        entry["eval"] = {name: _summarise(verified, members) for name, members in self.held_out.items()}
+        groups = get_split(self.folder.statistics)["groups"]
+        entry["eval"] = {
+            name: _summarise(verified, members, groups.get(name, {})) for name, members in self.held_out.items()
+        }
         rates = "; ".join(f"{name} {_format_rates(figures)}" for name, figures in entry["eval"].items())
         log.info("held-out prompts %s: %s", checkpoint.moment, rates)
 
@@ -208,13 +211,15 @@ def _reuse_samples(source: RowFile, target: RowFile, requests: Sequence[SampleRe
         write_text(target.path, "".join(map(format_json_line, rows)))
 
 
-def _summarise(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> Evaluation:
+def _summarise(
+    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], groups: Mapping[str, int]
+) -> Evaluation:
     """Compute the metrics of one held-out set. Few-shot answers are counted separately."""
     set_samples = [judged for judged in verified if judged.sample.prompt_id in prompts]
     zero_shot = [judged for judged in set_samples if not judged.sample.bare_prompt_token_ids]
     few_shot = select_decided([judged for judged in set_samples if judged.sample.bare_prompt_token_ids])
 
-    figures = metrics.summarise_evaluation(zero_shot, prompts)
+    figures = metrics.summarise_evaluation(zero_shot, prompts, groups)
     if few_shot:
         solved = sum(get_score(judged, prompts[judged.sample.prompt_id]) for judged in few_shot)
         figures["greedy_with_help"] = solved / len(few_shot)

@@ -22,6 +22,7 @@ from haloforge.run.reports.tables import (
     build_cycle_tables,
     build_time_table,
     format_share,
+    format_test_figure,
     has_pass_at_1,
     has_validated_within_cycle,
     list_set_names,
@@ -91,7 +92,7 @@ def list_notes(statistics: Statistics) -> list[str]:
 
     if list_set_names(statistics):
         sampled = "; pass@1 is at T = 1.0" if has_pass_at_1(statistics) and not has_reward_function(statistics) else ""
-        lines.append(f"± is half of a 95% interval over the held-out prompts{sampled}")
+        lines.append(f"brackets are 95% intervals over the held-out prompts{sampled}")
     return lines
 
 
@@ -119,7 +120,7 @@ def format_test_rates(statistics: Statistics, checkpoint: Checkpoint) -> str:
     """Format a checkpoint's greedy rate on each held-out set; "" if it was not measured."""
     entry = find_test_figures(statistics, checkpoint)
     rates = [
-        f"{format_share(figures.get('greedy'), figures.get('greedy_ci'))} on {name} ({figures['prompts']} tasks)"
+        f"{format_test_figure(statistics, name, figures, 'greedy')} on {name} ({figures['prompts']} tasks)"
         for name, figures in entry.get("eval", {}).items()
     ]
     if "eval_unfinished" in entry:

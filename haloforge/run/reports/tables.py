@@ -9,13 +9,15 @@ from haloforge.progress.time_sheet import WALL_CLOCK, Part
 from haloforge.run.folders.statistics import (
     REWARD,
     CycleEntry,
+    Evaluation,
     Statistics,
     get_best,
     get_checkpoint,
     get_split,
     has_reward_function,
 )
-from haloforge.run.rollout.significance import Z_95
+from haloforge.run.reports.intervals import Metric, find_test_interval
+from haloforge.stats.interval import Interval
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -69,7 +71,7 @@ def build_checkpoint_tables(statistics: Statistics) -> list[Table]:
     rows = [["checkpoint", "samples", "validation", "gain", ""]]
     for entry in entries:
         checkpoint = get_checkpoint(entry)
-        gain = f"{entry['gain']:+.3f} ±{Z_95 * entry['error']:.3f}" if "gain" in entry else "–"
+        gain = format_gain(entry.get("gain"), entry.get("intervals", {}).get("gain"))
         note = "abandoned" if entry.get("is_abandoned") else ""
         if checkpoint == get_best(statistics):
             note = "selected"
@@ -141,18 +143,13 @@ def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
 
     for name in list_set_names(statistics):
         figures = [entry.get("eval", {}).get(name, {}) for entry in statistics["cycles"]]
-        columns = {
-            f"{name} greedy": [
-                format_share(set_figures.get("greedy"), set_figures.get("greedy_ci")) for set_figures in figures
-            ]
-        }
+        greedy_cells = [format_test_figure(statistics, name, set_figures, "greedy") for set_figures in figures]
+        columns = {f"{name} greedy": greedy_cells}
         if any("greedy_lenient" in set_figures for set_figures in figures):
             columns[f"{name} lenient"] = [format_share(set_figures.get("greedy_lenient")) for set_figures in figures]
         if has_pass_at_1(statistics):
             title = f"{name} at T = 1" if has_reward_function(statistics) else f"{name} pass@1"
-            columns[title] = [
-                format_share(set_figures.get("pass_at_1"), set_figures.get("pass_at_1_ci")) for set_figures in figures
-            ]
+            columns[title] = [format_test_figure(statistics, name, set_figures, "pass_at_1") for set_figures in figures]
         yield columns
 
 
@@ -194,11 +191,26 @@ def list_set_names(statistics: Statistics) -> Sequence[str]:
     return next((list(entry["eval"]) for entry in statistics["cycles"] if "eval" in entry), [])
 
 
-def format_share(value: float | None, half: float | None = None) -> str:
-    """Format a figure with half of its interval."""
+def format_test_figure(statistics: Statistics, set_name: str, figures: Evaluation, metric: Metric) -> str:
+    return format_share(figures.get(metric), find_test_interval(statistics, set_name, figures, metric))
+
+
+def format_share(value: float | None, interval: Interval | None = None) -> str:
+    """Format a figure with its interval, as in "0.580 [0.535, 0.623]"."""
+    return _format_figure(value, interval, ".3f")
+
+
+def format_gain(value: float | None, interval: Interval | None) -> str:
+    return _format_figure(value, interval, "+.3f")
+
+
+def _format_figure(value: float | None, interval: Interval | None, form: str) -> str:
     if value is None:
         return "–"
-    return f"{value:.3f}" if half is None else f"{value:.3f} ±{half:.3f}"
+    if interval is None:
+        return f"{value:{form}}"
+    low, high = interval
+    return f"{value:{form}} [{low:{form}}, {high:{form}}]"
 
 
 def _count(value: int | None) -> str:

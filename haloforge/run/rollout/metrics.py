@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import math
 import time
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from statistics import fmean
 
 from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, TIMEOUT, UNDECIDED, Task, VerifiedSample
 from haloforge.run.folders.statistics import REWARD, CycleEntry, Evaluation
-from haloforge.run.rollout.significance import compute_wilson_interval
 from haloforge.run.rollout.verified import (
     drop_duplicates,
     find_good,
@@ -19,6 +17,8 @@ from haloforge.run.rollout.verified import (
     is_solved_leniently,
     select_decided,
 )
+from haloforge.stats.interval import estimate_mean
+from haloforge.stats.outcomes import Outcome, make_outcomes
 
 
 def name_criterion(prompts: Mapping[str, Task]) -> str:
@@ -143,12 +143,23 @@ def count_by_node(verified: Sequence[VerifiedSample]) -> dict[str, int]:
     return _count(judged.result.metadata.get("node") for judged in verified if not judged.result.cached)
 
 
-def summarise_evaluation(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> Evaluation:
-    """Solved shares of one held-out set, by temperature, with 95% intervals over the prompts.
+def collect_outcomes(
+    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], groups: Mapping[str, Hashable]
+) -> dict[str, Outcome]:
+    """Return the outcome of each prompt that has a verdict. Its samples are correlated, so their mean is its score."""
+    scores = {}
+    for id_, samples in group_by_prompt(select_decided(verified)).items():
+        scores[id_] = fmean(get_score(judged, prompts[id_]) for judged in samples)
+    return make_outcomes(scores, groups)
 
-    Returns {"prompts", "greedy", "greedy_ci", "pass_at_1", "pass_at_1_ci", "temperatures": {"0.3": …}, "refused"}:
-    `greedy` is the share solved by greedy decoding, `pass_at_1` the mean over samples at T = 1.0. With a
-    reward function, they are mean rewards.
+
+def summarise_evaluation(
+    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], groups: Mapping[str, Hashable]
+) -> Evaluation:
+    """Solved shares of one held-out set, by temperature, with 95% intervals over the prompts' groups.
+
+    `greedy` is the share solved by greedy decoding, `pass_at_1` the mean over samples at T = 1.0. With a reward
+    function, they are mean rewards.
     """
     by_temperature: dict[float, list[VerifiedSample]] = {}
     for judged in select_decided(verified):
@@ -157,23 +168,21 @@ def summarise_evaluation(verified: Sequence[VerifiedSample], prompts: Mapping[st
     result: Evaluation = {
         "prompts": len({judged.sample.prompt_id for judged in verified}),
         "criterion": name_criterion(prompts),
+        "intervals": {},
     }
     other_temperatures = {}
-    for temperature, group in sorted(by_temperature.items()):
-        # A prompt's samples are correlated, so each prompt is one observation.
-        prompt_means = []
-        for id_, prompt_samples in group_by_prompt(group).items():
-            prompt_means.append(fmean(get_score(judged, prompts[id_]) for judged in prompt_samples))
-        mean, half_width = compute_mean_with_interval(prompt_means)
-
+    for temperature, samples in sorted(by_temperature.items()):
+        estimate = estimate_mean(collect_outcomes(samples, prompts, groups).values())
         if temperature == 0:
-            result |= {"greedy": mean, "greedy_ci": half_width}
-            if any("lenient" in judged.result.metadata for judged in group):
-                result["greedy_lenient"] = sum(map(is_solved_leniently, group)) / len(group)
+            result |= {"greedy": estimate.mean, "greedy_ci": estimate.half_width}
+            result["intervals"]["greedy"] = estimate.interval
+            if any("lenient" in judged.result.metadata for judged in samples):
+                result["greedy_lenient"] = sum(map(is_solved_leniently, samples)) / len(samples)
         elif temperature == 1:
-            result |= {"pass_at_1": mean, "pass_at_1_ci": half_width}
+            result |= {"pass_at_1": estimate.mean, "pass_at_1_ci": estimate.half_width}
+            result["intervals"]["pass_at_1"] = estimate.interval
         else:
-            other_temperatures[f"{temperature:g}"] = mean
+            other_temperatures[f"{temperature:g}"] = estimate.mean
 
     if other_temperatures:
         result["temperatures"] = other_temperatures
@@ -181,31 +190,6 @@ def summarise_evaluation(verified: Sequence[VerifiedSample], prompts: Mapping[st
     if refused:
         result["refused"] = refused
     return result
-
-
-def compute_mean_with_interval(values: Sequence[float], families: Sequence[str] = ()) -> tuple[float, float | None]:
-    """Return the mean of some shares and half of its 95% interval, which is None for a single observation.
-
-    The interval is 1.96 standard errors. If every share is 0, or every share is 1, that would claim certainty, so
-    Wilson's interval is taken instead.
-
-    Args:
-        families: the family of each value. A family counts as one observation (a clustered standard error).
-    """
-    mean = math.fsum(values) / len(values)
-    deviations: dict[object, float] = {}
-    for family, value in zip(families or range(len(values)), values, strict=True):
-        deviations[family] = deviations.get(family, 0.0) + value - mean
-
-    n = len(deviations)
-    if n < 2:
-        return mean, None
-    if set(values) in ({0}, {1}):
-        _, high = compute_wilson_interval(0.0, n)
-        return mean, high
-
-    variance = math.fsum(deviation**2 for deviation in deviations.values()) / (n - 1)
-    return mean, 1.96 * math.sqrt(variance / n) * (n / len(values))
 
 
 def ratio(part: float, whole: float) -> float | None:

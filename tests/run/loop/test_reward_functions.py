@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from haloforge.page.watched import watch_runs
 from haloforge.run.loop.collapse import find_collapse
 from haloforge.run.reports.overview import format_rates
 from haloforge.run.reports.tables import markdown
@@ -32,6 +33,16 @@ def test_it_learns_from_rewards_below_zero_and_reports_their_mean(tmp_path):
     assert "mean reward: -1.000" in format_rates(run.folder)
     assert "| mean reward |" in markdown(statistics)
     assert -5 < statistics["cycles"][1]["mean_reward"] < -1
+
+
+def test_the_page_gets_the_mean_reward_of_each_task_and_cycle(tmp_path):
+    generator = Following(lambda request, _: "good" if request.index == 0 else "bad")
+    play(make_scored(tmp_path / "run", generator, num_cycles=1))
+
+    (watched,) = watch_runs([tmp_path / "run"])
+    watched.refresh(samples=1000)
+    newest = {watched.samples.tasks.rows[row.task].id: row for row in watched.samples.rows if row.cycle == 1}
+    assert newest["p0"].mean_reward == (-1 + 3 * -5) / 4
 
 
 def test_each_step_is_logged_with_its_updates_rewards(tmp_path):

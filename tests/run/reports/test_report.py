@@ -20,7 +20,7 @@ def make_statistics(sets):
             **{"kept": 1_000_000, "distinct_solutions": 1_000_000},
             "eval": {
                 name: {"greedy": (100 * cycle + at) / 1000, "pass_at_1": (100 * cycle + 50 + at) / 1000}
-                | {"greedy_ci": 0.012, "pass_at_1_ci": 0.034}
+                | {"intervals": {"greedy": [0.012, 0.5], "pass_at_1": [0.034, 0.6]}}
                 for at, name in enumerate(sets)
             },
         }
@@ -45,8 +45,8 @@ def test_the_tables_fit_100_columns_and_keep_each_figure_whole(sets, capsys):
     assert printed.count("1000000") == 4
     for entry in statistics["cycles"]:
         for figures in entry["eval"].values():
-            assert f"{figures['greedy']:.3f} ±0.012" in printed
-            assert f"{figures['pass_at_1']:.3f} ±0.034" in printed
+            assert f"{figures['greedy']:.3f} [0.012, 0.500]" in printed
+            assert f"{figures['pass_at_1']:.3f} [0.034, 0.600]" in printed
 
 
 def test_held_out_sets_that_fit_share_a_table_and_their_names_are_no_markup(capsys):
@@ -67,4 +67,5 @@ def test_the_time_that_no_part_accounts_for_is_other(capsys):
 def test_the_markdown_table_has_every_column():
     titles, _, first, _ = (line.strip("| ").split(" | ") for line in markdown(make_statistics(["a"])).split("\n"))
     row = dict(zip(titles, first, strict=True))
-    assert (row["cycle"], row["kept"], row["a pass@1"], row["sync s"]) == ("1", "1000000", "0.150 ±0.034", "123456.7")
+    assert (row["cycle"], row["kept"], row["sync s"]) == ("1", "1000000", "123456.7")
+    assert row["a pass@1"] == "0.150 [0.034, 0.600]"

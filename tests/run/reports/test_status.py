@@ -162,7 +162,7 @@ def test_the_command_prints_the_state_and_the_table(tmp_path, monkeypatch):
     assert shown.output.splitlines()[:2] == ["run: finished", "log: run/raft.log"]
     last = status.read_status(tmp_path / "run").statistics["cycles"][-1]
     assert f"{last['pass_rate']:.3f}" in shown.output
-    assert f"{last['eval']['seen']['greedy']:.3f} ±" in shown.output
+    assert f"{last['eval']['seen']['greedy']:.3f} [" in shown.output
     assert "--output run --cycles 3" in shown.output
     assert CliRunner().invoke(app, ["status", "absent"]).exit_code == 2
 

@@ -2,12 +2,6 @@
 
 from __future__ import annotations
 
-import math
-import random
-import statistics
-
-import pytest
-
 from haloforge.core.records import COMPILE_ERROR, INFRA_ERROR, PASSED, RUNTIME_ERROR, TIMEOUT, UNKNOWN, WRONG_ANSWER
 from haloforge.run.rollout import metrics
 from tests.support.fakes import judged, prompt
@@ -30,21 +24,11 @@ def test_distinct_solutions_are_counted_per_prompt():
     assert metrics.summarise_samples(same, prompts)["distinct_solutions"] == 3
 
 
-def test_the_interval_is_that_of_the_mean_of_independent_values():
-    rng = random.Random(0)
-    values = [rng.random() for _ in range(50)]
-    mean, half = metrics.compute_mean_with_interval(values)
-    assert math.isclose(mean, statistics.mean(values))
-    assert half is not None
-    assert math.isclose(half, 1.96 * statistics.stdev(values) / math.sqrt(50))
-    assert metrics.compute_mean_with_interval([0.5]) == (0.5, None)
-
-
 def test_pass_at_1_is_the_mean_over_prompts_of_the_share_of_samples_that_solve():
     prompts = {p: prompt(p) for p in "ab"}
     samples = [judged("a", i, status=PASSED if i < 3 else WRONG_ANSWER) for i in range(4)]
     samples += [judged("b", i, status=PASSED if i < 1 else WRONG_ANSWER) for i in range(2)]
-    found = metrics.summarise_evaluation(samples, prompts)  # the fakes' samples are at T = 1.0
+    found = metrics.summarise_evaluation(samples, prompts, {})  # the fakes' samples are at T = 1.0
     assert found["pass_at_1"] == (3 / 4 + 1 / 2) / 2
     assert found["prompts"] == 2
     assert found["criterion"] == "passed"
@@ -63,9 +47,3 @@ def test_a_busy_clock_counts_overlapping_work_once(monkeypatch):
     with clock:
         now[0] = 11.0
     assert clock.seconds == 5.0
-
-
-@pytest.mark.parametrize("share", [0.0, 1.0])
-def test_none_or_all_solved_is_not_reported_as_certain(share):
-    """Wilson's interval for 0 of 20 ends at 0.161."""
-    assert metrics.compute_mean_with_interval([share] * 20) == (share, pytest.approx(0.161, abs=5e-4))

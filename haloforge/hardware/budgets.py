@@ -234,6 +234,11 @@ def count_usable_bytes(gpu: Gpu) -> int:
     return max(0, gpu.free_bytes - spare_bytes)
 
 
+def compute_free_share(gpu: Gpu) -> float:
+    """Return the share of a GPU for an engine that has no plan. vLLM starts only if all of it is free."""
+    return min(MAX_ENGINE_GPU_SHARE, _round_share(count_usable_bytes(gpu), gpu))
+
+
 def _limit_engine_bytes(gpu: Gpu, need: MemoryNeeds) -> int:
     """Return the most bytes that an engine may take. With unified memory it takes no more than it can use."""
     limit = int(MAX_ENGINE_GPU_SHARE * gpu.total_bytes)

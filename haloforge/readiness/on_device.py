@@ -23,6 +23,7 @@ from haloforge.core.records import SampleRequest, Task, TrainingExample
 from haloforge.engine.settings import EngineSettings
 from haloforge.engine.sync_check import check_tensors, rms_difference
 from haloforge.hardware import builds, devices, formats
+from haloforge.hardware.budgets import MAX_ENGINE_GPU_SHARE, compute_free_share
 from haloforge.model.metadata import read_adapter_shape
 from haloforge.processes import leash
 from haloforge.readiness.machine import Machine
@@ -202,7 +203,7 @@ def _make_engine(model: str, folder: Path, eagerly: bool | None) -> VllmEngine:
         threads=count_cpus(),
         max_lora_rank=rank,
         lora_modules=modules,
-        gpu_memory_utilization=round(0.8 * gpu.free_bytes / gpu.total_bytes, 3) if gpu else 0.9,
+        gpu_memory_utilization=compute_free_share(gpu) if gpu else MAX_ENGINE_GPU_SHARE,
         kv_cache_memory_bytes=CACHE_BYTES if gpu else None,
         attention_backend=formats.STRIX_HALO_ATTENTION if device.is_strix_halo else None,
         enforce_eager=eagerly,

@@ -4,6 +4,7 @@ import pytest
 
 from haloforge.engine import local
 from haloforge.engine.settings import EngineSettings
+from haloforge.hardware.devices import GIB, Gpu
 from haloforge.hardware.formats import Device
 from haloforge.hardware.measuring import HardwareBudget
 
@@ -24,3 +25,10 @@ def test_the_device_decides_dtype_attention_and_variables(monkeypatch, device, e
     settings = local.make_local_engine(EngineSettings("model", max_model_len=64)).settings
     assert (settings.dtype, settings.attention_backend, os.environ.get("MIOPEN_FIND_MODE")) == expected
     assert (settings.max_model_len, settings.lora) == (64, False)
+
+
+@pytest.mark.parametrize(("free_gib", "lowest", "highest"), [(24, 0.9, 0.9), (12, 0.4, 0.49)])
+def test_the_engine_asks_only_for_memory_that_is_free(monkeypatch, free_gib, lowest, highest):
+    gpu = Gpu("card", "nvidia", 24 * GIB, free_gib * GIB)
+    monkeypatch.setattr(local, "measure_hardware", lambda: HardwareBudget([gpu], Device(gpu=True, bf16=True), 2**34))
+    assert lowest <= local.make_local_engine(EngineSettings("model")).settings.gpu_memory_utilization <= highest

@@ -37,7 +37,7 @@ from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.trainer import offload
 from haloforge.trainer.checkpoints import CheckpointState
 from haloforge.trainer.loading import list_missing_kernels
-from haloforge.trainer.memory import TrainingOutOfMemory
+from haloforge.trainer.memory import TrainingOutOfMemory, advise_if_out_of_memory
 from haloforge.trainer.model_trainer import LogRow, ModelTrainer
 from haloforge.trainer.plan import CyclePart, UpdatePlan, fit_groups, plan_part, plan_steps
 from haloforge.trainer.scoring import TokenScores
@@ -48,6 +48,8 @@ log = logging.getLogger("haloforge")
 
 NAME = "trainer-0"
 LOG_INTERVAL_S = 1.0
+RAFT_MEMORY_REMEDY = "raise placement.trainer_memory_gib, or lower generation.max_new_tokens"
+SFT_MEMORY_REMEDY = "lower data.max_seq_length"
 
 AdapterChoice = Literal["current", "served", "previous", "none"]
 
@@ -97,7 +99,8 @@ class TrainerActor:
 
     def start(self) -> list[str]:
         """Load the model and return warnings. Ray would wrap an error in the constructor, so loading happens here."""
-        self._trainer = ModelTrainer(self._settings)
+        with advise_if_out_of_memory(RAFT_MEMORY_REMEDY):
+            self._trainer = ModelTrainer(self._settings)
         self._host_weights = offload.HostWeights()
         return self._trainer.notices
 
@@ -112,7 +115,8 @@ class TrainerActor:
         join_ranks(self._rank, ranks, rendezvous_file, self._settings.on_gpu)
 
     def restore(self, current: str | None, previous: str | None) -> None:
-        self._trainer.restore(current, previous)
+        with advise_if_out_of_memory(RAFT_MEMORY_REMEDY):
+            self._trainer.restore(current, previous)
 
     def update(self, examples: Sequence[TrainingExample], plan: UpdatePlan, cycle: int) -> str:
         """Train on the examples, if there are any, and return the folder with the adapter and the update's report."""
@@ -120,7 +124,7 @@ class TrainerActor:
         self._log = []
         report: dict[str, Any] = {"trained": bool(examples), "optimizer_steps": 0}
 
-        with self._report_activity(f"train · cycle {cycle}"):
+        with self._report_activity(f"train · cycle {cycle}"), advise_if_out_of_memory(RAFT_MEMORY_REMEDY):
             if examples:
                 try:
                     result = self._trainer.update(examples, plan, output_dir, self._log.append)
@@ -166,7 +170,11 @@ class TrainerActor:
         from torch.nn.modules.module import register_module_forward_pre_hook
 
         on_checkpoint = self._offer_checkpoint if self._rank == 0 else None
-        with self._report_activity("sft"), register_module_forward_pre_hook(self._count_module_call):
+        with (
+            self._report_activity("sft"),
+            advise_if_out_of_memory(SFT_MEMORY_REMEDY),
+            register_module_forward_pre_hook(self._count_module_call),
+        ):
             return run_sft(
                 job,
                 folder,
@@ -212,7 +220,7 @@ class TrainerActor:
         yield from read_folder(Path(folder))
 
     def score(self, sequences: Sequence[TrainingExample], adapter: AdapterChoice) -> TokenScores:
-        with self._report_activity(f"score {len(sequences)} sequences"):
+        with self._report_activity(f"score {len(sequences)} sequences"), advise_if_out_of_memory(RAFT_MEMORY_REMEDY):
             return self._trainer.score(sequences, adapter)
 
     @contextmanager

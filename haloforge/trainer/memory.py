@@ -6,7 +6,8 @@ a step is split.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from math import ceil
 from typing import Any
 
@@ -91,6 +92,20 @@ class TrainingOutOfMemory(RunStopped):
             f"the memory is too small to train on one sample of {self.tokens} tokens: set "
             f"{' or '.join(remedies)}, or {more}"
         )
+
+
+@contextmanager
+def advise_if_out_of_memory(remedy: str) -> Iterator[None]:
+    """Explain a lack of memory outside the passes of a step: in loading, in scoring, or in the optimizer."""
+    import torch
+
+    try:
+        yield
+    except torch.OutOfMemoryError as e:
+        figures = str(e).partition(" Of the allocated memory")[0]  # advice on torch's allocator follows
+        raise RunStopped(
+            f"the trainer ran out of memory: end what else uses the GPU, or {remedy}, or set method: qlora ({figures})"
+        ) from None
 
 
 class PassRunner:

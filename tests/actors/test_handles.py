@@ -13,7 +13,7 @@ import pytest
 
 from haloforge.actors import generator, sft, trainer
 from haloforge.actors.cluster import Cluster, Node, pin_to_node
-from haloforge.core.errors import ProcessLost
+from haloforge.core.errors import ProcessLost, RunStopped
 from haloforge.engine.settings import EngineSettings
 from haloforge.processes import leash
 from haloforge.trainer.plan import CyclePart, UpdatePlan
@@ -176,3 +176,18 @@ def test_whatever_fails_while_the_trainer_moves_the_run_may_restart(monkeypatch,
     monkeypatch.setattr(trainer.offload, turn, fail)
     with pytest.raises(ProcessLost, match="no room"):
         getattr(actor, turn)(*arguments)
+
+
+@pytest.mark.parametrize("call", ["start", "score", "update"])
+def test_a_trainer_without_memory_names_the_setting_also_outside_a_step(monkeypatch, call):
+    import torch
+
+    def run_out(*_):
+        raise torch.OutOfMemoryError("HIP out of memory. 4.00 GiB allowed; Of the allocated memory 3.67 GiB is …")
+
+    monkeypatch.setattr(trainer, "ModelTrainer", run_out)
+    actor = trainer.TrainerActor(TrainerSettings("model"))
+    actor._trainer = SimpleNamespace(score=run_out, update=run_out)
+    arguments = {"start": (), "score": (["sample"], "current"), "update": (["sample"], UpdatePlan(1e-3), 1)}
+    with pytest.raises(RunStopped, match=r"raise placement\.trainer_memory_gib.*4\.00 GiB allowed;\)$"):
+        getattr(actor, call)(*arguments[call])

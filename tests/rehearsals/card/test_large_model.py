@@ -15,10 +15,11 @@ pytestmark = [pytest.mark.long, pytest.mark.xdist_group("hollow")]  # two at onc
 
 @pytest.mark.parametrize(("placement", "card_mib"), [("sleep", 24564), ("shared", 97887)])
 def test_the_ledger_stays_within_the_plan(machine, placement, card_mib):
-    """All settings of memory are the defaults, as in examples/first_day. Only the stop string is not."""
+    """All settings of memory are the defaults, as in examples/first_day. A stop string keeps the answers short."""
     machine.card_mib = card_mib
     machine.is_hollow = True
-    output = machine.run(*write_coin_run(machine.folder, tasks=24), f"--set=placement={placement}")
+    command = write_coin_run(machine.folder, tasks=24)
+    output = machine.run(*command, f"--set=placement={placement}", "--set=raft.prompts_per_update=8")
 
     plan = re.search(rf"placement: {placement}: engine (\d+)% .*; trainer ([\d.]+) GiB.*", output)
     planned = {"engine": int(plan[1]) / 100 * card_mib / 1024, "trainer": float(plan[2])}

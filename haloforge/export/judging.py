@@ -31,6 +31,7 @@ from haloforge.model.rendering import (
 )
 from haloforge.model.vision import count_max_images
 from haloforge.run.rollout import metrics
+from haloforge.run.rollout.abstention import settle_abstentions
 from haloforge.stats.outcomes import Outcome
 
 Answers = Mapping[str, str]
@@ -57,6 +58,8 @@ def judge_answers(source: ExportSource, answers: Answers) -> dict[str, Outcome]:
             temperature=0.0,
         )
         verified.append(VerifiedSample(sample, result))
+    if source.floor is not None:
+        verified = settle_abstentions(verified, source.tasks, source.floor)
     return metrics.collect_outcomes(verified, source.tasks, source.groups)
 
 

@@ -26,9 +26,10 @@ from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
 from haloforge.run.folders.sft import STATISTICS
-from haloforge.run.folders.statistics import get_split
+from haloforge.run.folders.statistics import Checkpoint, get_split
 from haloforge.run.reports.status import read_status
 from haloforge.run.rollout import metrics
+from haloforge.run.rollout.abstention import read_floor, settle_abstentions
 from haloforge.run.rollout.rows import RolloutRows
 from haloforge.run.verifier_settings import digest_own_reward, has_reward_changed
 from haloforge.stats.interval import estimate_mean
@@ -53,6 +54,8 @@ class ExportSource:
     """The groups of related tasks, by id."""
     outcomes: Mapping[str, Outcome] = field(default_factory=dict)
     """The trained model's outcomes before the export, if the tasks are its run's."""
+    floor: float | None = None
+    """With those outcomes, the reward that the run counts for an abstention."""
 
     @property
     def trained_for(self) -> str | None:
@@ -141,9 +144,11 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
     answered_ids = {answer.sample.prompt_id for answer in verified}
     tasks = {id_: task for id_, task in tasks.items() if id_ in answered_ids}
 
-    outcomes = metrics.collect_outcomes(verified, tasks, groups)
+    _, start_verdicts = run.evaluation_rows(Checkpoint(0))
+    floor = read_floor(start_verdicts)
+    outcomes = metrics.collect_outcomes(settle_abstentions(verified, tasks, floor), tasks, groups)
     greedy = estimate_mean(outcomes.values()).mean if outcomes else None
-    return replace(source, tasks=tasks, greedy=greedy, groups=groups, outcomes=outcomes)
+    return replace(source, tasks=tasks, greedy=greedy, groups=groups, outcomes=outcomes, floor=floor)
 
 
 def _greedy_answers(run: RunFolder) -> list[VerifiedSample]:

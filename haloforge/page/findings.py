@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
+from statistics import fmean
 from typing import NamedTuple
 
 from haloforge.page.samples import SampleIndex
@@ -16,6 +17,7 @@ from haloforge.run.folders.statistics import (
     has_reward_function,
 )
 from haloforge.run.reports.advice import FEW_HELD_OUT
+from haloforge.run.rollout.abstention import choose_floor
 from haloforge.stats.comparison import compare_outcomes
 from haloforge.stats.outcomes import Outcome, make_outcomes
 
@@ -49,13 +51,23 @@ class Side(NamedTuple):
     def get_task(self, sample: int) -> TaskRow:
         return self.samples.tasks.rows[self.samples.rows[sample].task]
 
-    def collect_outcomes(self, greedy: Mapping[TaskKey, int]) -> dict[TaskKey, Outcome]:
-        """Return the outcomes of these answers, with the groups that the run has stored."""
+    def find_floor(self) -> float:
+        """Return the score of an abstention in this run."""
+        start_rewards = [
+            self.samples.rows[sample].reward for sample in self.samples.find_greedy(Checkpoint(0)).values()
+        ]
+        return choose_floor(reward for reward in start_rewards if reward is not None)
+
+    def measure_unscored(self, greedy: Mapping[TaskKey, int]) -> float:
+        return fmean(self.samples.rows[sample].score is None for sample in greedy.values())
+
+    def collect_outcomes(self, greedy: Mapping[TaskKey, int], floor: float) -> dict[TaskKey, Outcome]:
+        """Return the outcomes of these answers, with the groups that the run has stored. Abstentions score `floor`."""
         stored_groups = {name_group(name): members for name, members in get_split(self.statistics)["groups"].items()}
         scores = {}
         groups = {}
         for key, sample in greedy.items():
-            scores[key] = self.samples.rows[sample].score
+            scores[key] = floor if sample in self.samples.abstentions else self.samples.rows[sample].score
             task = self.get_task(sample)
             group_by_id = stored_groups.get(task.group, {})
             if task.id in group_by_id:
@@ -94,8 +106,10 @@ def compare_sides(first: Side, second: Side, sets: Collection[str] = ()) -> Find
     if sets:
         wanted_sets = {name_group(name) for name in sets}
         after = {key: sample for key, sample in after.items() if second.get_task(sample).group in wanted_sets}
+    before = {key: sample for key, sample in before.items() if key in after}
 
-    comparison = compare_outcomes(first.collect_outcomes(before), second.collect_outcomes(after))
+    floor = min(first.find_floor(), second.find_floor())
+    comparison = compare_outcomes(first.collect_outcomes(before, floor), second.collect_outcomes(after, floor))
     if comparison is None:
         return Finding(NOT_MEASURED, f"no held-out task has a verdict both {first.label} and {second.label}.")
 
@@ -109,13 +123,24 @@ def compare_sides(first: Side, second: Side, sets: Collection[str] = ()) -> Find
         figures = f"the mean reward on {tasks} is {comparison.after:.3f} {second.label}, {comparison.before:.3f}"
     else:
         figures = f"{comparison.after:.0%} of {tasks} are solved {second.label}, {comparison.before:.0%}"
+    reason = f"{figures} {first.label}; {comparison.describe_test()}."
+
+    unscored_before = first.measure_unscored(before)
+    unscored_after = second.measure_unscored(after)
+    if unscored_before or unscored_after:
+        has_abstained = first.samples.abstentions or second.samples.abstentions
+        treatment = f"an abstention counts as {floor:g}" if has_abstained else "their tasks are left out"
+        reason += (
+            f" {unscored_after:.0%} of the answers have no score {second.label}, {unscored_before:.0%} {first.label}; "
+            f"{treatment}."
+        )
 
     def list_changes(keys: Collection[TaskKey]) -> list[Change]:
         return sorted(Change(second.samples.rows[after[key]].task, before[key], after[key]) for key in keys)
 
     return Finding(
         word,
-        reason=f"{figures} {first.label}; {comparison.describe_test()}.",
+        reason,
         sides=(first.label, second.label),
         won=list_changes(comparison.won),
         lost=list_changes(comparison.lost),

@@ -20,6 +20,7 @@ from haloforge.core.records import SCORED, UNDECIDED
 from haloforge.page.following import FollowedFile, Stamp, read_stamp
 from haloforge.page.tasks import TaskIndex
 from haloforge.run.folders.statistics import Checkpoint
+from haloforge.run.rollout.abstention import is_abstention
 from haloforge.run.rollout.verified import solves
 
 MAX_SAMPLES = 1_000_000
@@ -87,6 +88,8 @@ class SampleIndex:
 
     def __init__(self, folder: Path) -> None:
         self.rows: list[SampleRow] = []
+        self.abstentions: set[int] = set()
+        """The numbers of the samples that the user's own reward has declined to judge."""
         self.tasks = TaskIndex()
         self.all_have_checks = False
         """The fallback for older folders, which do not record `has_checks` for each task."""
@@ -137,13 +140,13 @@ class SampleIndex:
         return [sheet.stamps for sheet in self._sheets.values() if sheet.held_out and sheet.cycle in cycles]
 
     def find_greedy(self, checkpoint: Checkpoint) -> dict[tuple[str, int], int]:
-        """Map each held-out task's (id, checksum) to the number of its greedy zero-shot answer, if that is decided."""
+        """Map each held-out task's (id, checksum) to the number of its greedy zero-shot answer, once verified."""
         greedy = {}
         if sheet := self._sheets.get((checkpoint.cycle, True, checkpoint.update or 0)):
             self._read(sheet)
             for number in sheet.numbers:
                 row = self.rows[number]
-                if row.temperature == 0 and not row.few_shot and row.score is not None:
+                if row.temperature == 0 and not row.few_shot:
                     task = self.tasks.rows[row.task]
                     greedy[task.id, task.checksum] = number
         return greedy
@@ -174,6 +177,8 @@ class SampleIndex:
             task = self.tasks.rows[generated[0]]
             language = sys.intern(str(row["metadata"].get("language") or task.language))
             solved = _decide_solved(row, self.all_have_checks if task.has_checks is None else task.has_checks)
+            if is_abstention(row["status"], row.get("trust")):
+                self.abstentions.add(len(self.rows))
             sheet.numbers.append(len(self.rows))
             self._places.append((sheet.verdicts, offset))
             sample = SampleRow(*generated, sheet.cycle, sys.intern(row["status"]), solved, language)

@@ -27,6 +27,7 @@ from haloforge.run.folders.statistics import (
     is_scoring_again,
 )
 from haloforge.run.reports.report import describe_references, describe_reward_changes
+from haloforge.run.reports.tables import note_unscored
 
 
 def summarise_run(statistics: Statistics, config: dict[str, Any], samples: SampleIndex) -> dict[str, Any]:
@@ -126,9 +127,11 @@ def _describe_validation(statistics: Statistics) -> str:
     before = start["validation"]
     after = compared["validation"]
     moment = get_checkpoint(compared).moment
+    moment += note_unscored(compared.get("unscored"))
+    earlier = f"before{note_unscored(start.get('unscored'))}"
     if has_reward_function(statistics):
-        return f"The mean reward in validation is {after:.3f} {moment}, {before:.3f} before."
-    return f"Of the validation tasks, {after:.0%} are solved {moment}, {before:.0%} before."
+        return f"The mean reward in validation is {after:.3f} {moment}, {before:.3f} {earlier}."
+    return f"Of the validation tasks, {after:.0%} are solved {moment}, {before:.0%} {earlier}."
 
 
 def _list_facts(statistics: Statistics, config: dict[str, Any]) -> Iterator[str]:

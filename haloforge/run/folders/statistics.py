@@ -52,6 +52,8 @@ class Evaluation(TypedDict, total=False):
     pass_at_1_ci: float | None
     intervals: dict[str, Interval | None]
     """The ends of the 95% intervals of `greedy` and `pass_at_1`. Read them with run/reports/intervals.py."""
+    unscored: float
+    """The share of greedy answers without a score; absent if 0. rollout/abstention.py says how they count."""
     greedy_lenient: float
     """The greedy share if the presentation of a query's rows is ignored; SQL only."""
     greedy_with_help: float
@@ -183,6 +185,8 @@ class CheckpointEntry(HeldOutFigures, total=False):
     """How many cycles were done, as a fraction."""
     validation: float
     """The mean score on the validation tasks; absent in a run that has none."""
+    unscored: float
+    """See `Evaluation.unscored`."""
     gain: float
     error: float
     """The paired gain over the starting model on those tasks, and its standard error."""

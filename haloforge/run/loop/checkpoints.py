@@ -15,8 +15,9 @@ import numpy as np
 
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import TimeIsUp
-from haloforge.core.records import UNDECIDED, Task
-from haloforge.run.folders.run import VALIDATION_SET, RunFolder
+from haloforge.core.files import RowFile
+from haloforge.core.records import UNDECIDED, Task, VerifyResult
+from haloforge.run.folders.run import VALIDATION_SET, RunFolder, parse_verdict_row
 from haloforge.run.folders.statistics import (
     Checkpoint,
     CheckpointEntry,
@@ -31,6 +32,8 @@ from haloforge.run.loop.decisions import Candidate, Lineage, choose_interval, is
 from haloforge.run.loop.final_model import link_final_model, remove_unneeded_models, write_model_card
 from haloforge.run.loop.resuming import find_average
 from haloforge.run.loop.training_prompts import parse_prompt_id
+from haloforge.run.reports.tables import note_unscored
+from haloforge.run.rollout.abstention import measure_unscored, read_floor, settle_abstention
 from haloforge.run.rollout.verified import compute_score
 from haloforge.stats.comparison import compare_outcomes
 from haloforge.stats.interval import estimate_mean
@@ -222,7 +225,7 @@ class Checkpoints:
                 await self.answering.score_stored(
                     "validate", checkpoint, self.tasks, self.folder.validation_rows(checkpoint)
                 )
-            self._record_mean(entry, self._read_scores(checkpoint))
+            self._record_scores(entry)
             # A run with a fixed number of cycles still has weights that the earlier reward had ruled out.
             if not entry.get("is_abandoned") and self.folder.locate(checkpoint).exists():
                 entry.pop("is_removed", None)
@@ -256,33 +259,54 @@ class Checkpoints:
             raise TimeIsUp
         entry["seconds"] = {"validate": time.monotonic() - start_time}
 
-        scores = self._read_scores(checkpoint)
-        self._record_mean(entry, scores)
-        return scores
+        return self._record_scores(entry)
 
-    def _record_mean(self, entry: CheckpointEntry, scores: Scores) -> None:
+    def _record_scores(self, entry: CheckpointEntry) -> Scores:
+        """Store the figures of a checkpoint's validation answers in its entry, and return their scores."""
         checkpoint = get_checkpoint(entry)
+        unscored = measure_unscored(list(self._read_verdicts(checkpoint).values()))
+        if unscored:
+            entry["unscored"] = unscored
+
+        scores = self._read_scores(checkpoint)
         outcomes = self._make_outcomes(scores)
         if outcomes:
             estimate = estimate_mean(outcomes.values())
             entry |= {"validation": estimate.mean, "intervals": {"validation": estimate.interval}}
-            log.info("validation %s: greedy %.3f", checkpoint.moment, entry["validation"])
+            log.info("validation %s: greedy %.3f%s", checkpoint.moment, entry["validation"], note_unscored(unscored))
             if not checkpoint.update:
                 self.folder.cycle(checkpoint.cycle)["validation"] = entry["validation"]
+        return scores
 
     def _read_scores(self, checkpoint: Checkpoint) -> Scores:
         """Read the score of each validation task's greedy answer."""
+        scores: dict[str, float | None] = dict.fromkeys(self.tasks)
+        for id_, verdict in self._read_verdicts(checkpoint).items():
+            task = self.tasks[id_]
+            result = settle_abstention(verdict, task, self._floor)
+            if result.status not in UNDECIDED:
+                scores[id_] = compute_score(result.status, result.reward, result.metadata, task.has_checks)
+        return make_scores(scores.values())
+
+    def _read_verdicts(self, checkpoint: Checkpoint) -> dict[str, VerifyResult]:
+        verdicts = {}
+        for row in self._find_verdicts_file(checkpoint).read():
+            id_ = parse_prompt_id(row["id"]).removeprefix("eval/")
+            # Index 0 is the greedy answer; `Answering.make_greedy_request` builds these ids.
+            if id_ in self.tasks and row["id"].endswith("/0"):
+                verdicts[id_] = parse_verdict_row(row)
+        return verdicts
+
+    def _find_verdicts_file(self, checkpoint: Checkpoint) -> RowFile:
         _, verdicts = self.folder.validation_rows(checkpoint)
         if not verdicts.path.exists():  # an earlier release selected by a held-out set
             _, verdicts = self.folder.evaluation_rows(checkpoint)
+        return verdicts
 
-        scores: dict[str, float | None] = dict.fromkeys(self.tasks)
-        for row in verdicts.read():
-            task = self.tasks.get(parse_prompt_id(row["id"]).removeprefix("eval/"))
-            # Index 0 is the greedy answer; `Answering.make_greedy_request` builds these ids.
-            if task and row["id"].endswith("/0") and row["status"] not in UNDECIDED:
-                scores[task.id] = compute_score(row["status"], row["reward"], row["metadata"], task.has_checks)
-        return make_scores(scores.values())
+    @cached_property
+    def _floor(self) -> float:
+        """The reward of an abstention. The starting model is always scored first."""
+        return read_floor(self._find_verdicts_file(Checkpoint(0)))
 
     def _make_outcomes(self, scores: Scores) -> dict[str, Outcome]:
         return make_outcomes(dict(zip(self.tasks, scores, strict=True)), self._groups)

@@ -10,6 +10,7 @@ import logging
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from operator import itemgetter
 
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import TimeIsUp
@@ -31,7 +32,9 @@ from haloforge.run.loop.answering import Answering
 from haloforge.run.loop.final_model import write_model_card
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.training_prompts import TrainingPrompts, shuffle_ids
+from haloforge.run.reports.tables import note_unscored
 from haloforge.run.rollout import metrics
+from haloforge.run.rollout.abstention import measure_unscored, read_floor, settle_abstentions
 from haloforge.run.rollout.verified import get_score, select_decided
 
 log = logging.getLogger("haloforge")
@@ -79,7 +82,8 @@ class Evaluator:
 
     async def score_again(self) -> None:
         """Measure the models that an earlier reward had measured, from their stored answers. Raises TimeIsUp."""
-        for cycle, update in self.folder.statistics["run"]["to_score_again"]:
+        # The starting model comes first, because its rewards decide what an abstention counts as.
+        for cycle, update in sorted(self.folder.statistics["run"]["to_score_again"], key=itemgetter(0)):
             checkpoint = Checkpoint(cycle, update)
             files = self.folder.evaluation_rows(checkpoint)
             verified = await self.answering.score_stored("evaluate", checkpoint, self.collect_held_out(), files)
@@ -166,8 +170,10 @@ class Evaluator:
     def _record_figures(self, checkpoint: Checkpoint, verified: Sequence[VerifiedSample]) -> None:
         entry = find_test_figures(self.folder.statistics, checkpoint)
         groups = get_split(self.folder.statistics)["groups"]
+        _, start_verdicts = self.folder.evaluation_rows(Checkpoint(0))
+        floor = read_floor(start_verdicts)
         entry["eval"] = {
-            name: _summarise(verified, members, groups.get(name, {})) for name, members in self.held_out.items()
+            name: _summarise(verified, members, groups.get(name, {}), floor) for name, members in self.held_out.items()
         }
         rates = "; ".join(f"{name} {_format_rates(figures)}" for name, figures in entry["eval"].items())
         log.info("held-out prompts %s: %s", checkpoint.moment, rates)
@@ -212,14 +218,20 @@ def _reuse_samples(source: RowFile, target: RowFile, requests: Sequence[SampleRe
 
 
 def _summarise(
-    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], groups: Mapping[str, int]
+    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], groups: Mapping[str, int], floor: float
 ) -> Evaluation:
     """Compute the metrics of one held-out set. Few-shot answers are counted separately."""
     set_samples = [judged for judged in verified if judged.sample.prompt_id in prompts]
+    greedy_results = [judged.result for judged in set_samples if judged.sample.id.endswith("/0")]
+    unscored = measure_unscored(greedy_results)
+
+    set_samples = settle_abstentions(set_samples, prompts, floor)
     zero_shot = [judged for judged in set_samples if not judged.sample.bare_prompt_token_ids]
     few_shot = select_decided([judged for judged in set_samples if judged.sample.bare_prompt_token_ids])
 
     figures = metrics.summarise_evaluation(zero_shot, prompts, groups)
+    if unscored:
+        figures["unscored"] = unscored
     if few_shot:
         solved = sum(get_score(judged, prompts[judged.sample.prompt_id]) for judged in few_shot)
         figures["greedy_with_help"] = solved / len(few_shot)
@@ -228,4 +240,5 @@ def _summarise(
 
 def _format_rates(figures: Evaluation) -> str:
     rates = {"greedy": figures.get("greedy"), "pass@1": figures.get("pass_at_1")}
-    return ", ".join(f"{name} {rate:.3f}" for name, rate in rates.items() if rate is not None) or "–"
+    text = ", ".join(f"{name} {rate:.3f}" for name, rate in rates.items() if rate is not None) or "–"
+    return text + note_unscored(figures.get("unscored"))

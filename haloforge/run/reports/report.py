@@ -26,6 +26,7 @@ from haloforge.run.reports.tables import (
     has_pass_at_1,
     has_validated_within_cycle,
     list_set_names,
+    note_unscored,
 )
 from haloforge.run.reports.tables import markdown as markdown  # released docs import it from here
 
@@ -121,6 +122,7 @@ def format_test_rates(statistics: Statistics, checkpoint: Checkpoint) -> str:
     entry = find_test_figures(statistics, checkpoint)
     rates = [
         f"{format_test_figure(statistics, name, figures, 'greedy')} on {name} ({figures['prompts']} tasks)"
+        + note_unscored(figures.get("unscored"))
         for name, figures in entry.get("eval", {}).items()
     ]
     if "eval_unfinished" in entry:

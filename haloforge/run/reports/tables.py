@@ -75,7 +75,8 @@ def build_checkpoint_tables(statistics: Statistics) -> list[Table]:
         note = "abandoned" if entry.get("is_abandoned") else ""
         if checkpoint == get_best(statistics):
             note = "selected"
-        rows.append([checkpoint.moment, str(entry["samples"]), format_share(entry["validation"]), gain, note])
+        score = format_share(entry["validation"]) + note_unscored(entry.get("unscored"))
+        rows.append([checkpoint.moment, str(entry["samples"]), score, gain, note])
     return [_build_table(rows)]
 
 
@@ -115,8 +116,10 @@ def markdown(statistics: Statistics, only_held_out: bool = False) -> str:
 
 def _collect_training(cycles: Sequence[CycleEntry]) -> Columns:
     if any(entry.get("criterion") == REWARD for entry in cycles):
+        unscored = [1 - entry["verified"] / entry["samples"] if entry.get("samples") else None for entry in cycles]
         return {
             "mean reward": [format_share(entry.get("mean_reward")) for entry in cycles],
+            **({"no score": list(map(format_share, unscored))} if any(unscored) else {}),
             "kept": [_count(entry.get("kept")) for entry in cycles],
         }
     return {
@@ -145,6 +148,9 @@ def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
         figures = [entry.get("eval", {}).get(name, {}) for entry in statistics["cycles"]]
         greedy_cells = [format_test_figure(statistics, name, set_figures, "greedy") for set_figures in figures]
         columns = {f"{name} greedy": greedy_cells}
+        if any("unscored" in set_figures for set_figures in figures):
+            shares = [set_figures.get("unscored", 0.0) if set_figures else None for set_figures in figures]
+            columns[f"{name} no score"] = list(map(format_share, shares))
         if any("greedy_lenient" in set_figures for set_figures in figures):
             columns[f"{name} lenient"] = [format_share(set_figures.get("greedy_lenient")) for set_figures in figures]
         if has_pass_at_1(statistics):
@@ -211,6 +217,11 @@ def _format_figure(value: float | None, interval: Interval | None, form: str) ->
         return f"{value:{form}}"
     low, high = interval
     return f"{value:{form}} [{low:{form}}, {high:{form}}]"
+
+
+def note_unscored(share: float | None) -> str:
+    """Return what follows a figure if some of its answers have no score, and otherwise ""."""
+    return f" ({share:.0%} without a score)" if share else ""
 
 
 def _count(value: int | None) -> str:

@@ -55,7 +55,7 @@ def test_the_statistics_have_the_documented_keys_and_no_others(tmp_path):
         assert set(entry) | rare == CycleEntry.__optional_keys__
         assert set(entry["seconds"]) | {"validate"} == StageSeconds.__optional_keys__
         assert set(entry["swap"]) == SyncRecord.__required_keys__
-        absent = {"temperatures", "refused", "greedy_with_help", "greedy_lenient"}
+        absent = {"unscored", "temperatures", "refused", "greedy_with_help", "greedy_lenient"}
         assert set(entry["eval"]["seen"]) | absent == Evaluation.__optional_keys__
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from haloforge.benchmark.forms import QUESTION_BUILDERS
 from haloforge.benchmark.results import Result, get_groups, get_problems, has_rewards
+from haloforge.core.errors import BadInput
 from haloforge.run.reports.tables import format_gain
 from haloforge.stats.comparison import Comparison, compare_outcomes
 from haloforge.stats.outcomes import Outcome, make_outcomes
@@ -51,7 +52,17 @@ def have_same_tests(*problems: Mapping[str, Any]) -> bool:
 
 
 def compare_results(first: Result, second: Result) -> ResultDifference | None:
-    """Compare two results on their common tasks. Return None if there are none, as with other programs' results."""
+    """Compare two results on their common tasks. Return None if there are none, as with other programs' results.
+
+    Raises:
+        BadInput: the user's own reward was another one for each.
+    """
+    if len({first.get("reward_digest"), second.get("reward_digest")} - {None}) > 1:
+        raise BadInput(
+            f"the results of {first['model_path']} and {second['model_path']} come from different rewards, so they "
+            "cannot be compared; repeat the earlier one's command to score its answers again"
+        )
+
     old = get_problems(first)
     new = get_problems(second)
     common_ids = [id_ for id_ in old if id_ in new and have_same_tests(old[id_], new[id_])]

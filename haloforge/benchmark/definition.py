@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import logging
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -21,9 +22,12 @@ from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row
 from haloforge.judge.verifiers import check_ready
+from haloforge.model.metadata import read_json_object
 from haloforge.run.folders import layouts
 from haloforge.run.folders.output import OutputFolder, list_named_paths
-from haloforge.run.verifier_settings import build_verifier_arguments
+from haloforge.run.verifier_settings import build_verifier_arguments, digest_own_reward
+
+log = logging.getLogger("haloforge")
 
 IDENTITY_FILE = layouts.BENCHMARK_SAMPLES.record
 
@@ -32,6 +36,21 @@ class SamplesFolder(OutputFolder):
     """The samples and verdicts of one result file."""
 
     LAYOUT = layouts.BENCHMARK_SAMPLES
+
+    def require_same(self, before: Mapping[str, Any] | None, now: Mapping[str, Any]) -> None:
+        """The reward's code may differ; `store_identity` deals with that."""
+        super().require_same(before and {**before, "reward_digest": None}, now)
+
+    def store_identity(self, identity: Mapping[str, Any], reward_digest: str | None) -> None:
+        """Record the settings of the samples. If the reward was edited, first set its earlier verdicts aside."""
+        stored_digest = read_json_object(self.path / IDENTITY_FILE).get("reward_digest")
+        if stored_digest not in (None, reward_digest):
+            log.warning("the reward has changed since the last command, so the stored answers are scored again")
+            into = self.path / layouts.EARLIER_REWARDS_FOLDER / str(stored_digest)
+            into.mkdir(parents=True, exist_ok=True)
+            for file in self.path.glob("*verified.jsonl"):
+                file.replace(into / file.name)
+        self.write_json(IDENTITY_FILE, {**identity, "reward_digest": reward_digest} if reward_digest else identity)
 
 
 @dataclass(frozen=True)
@@ -65,6 +84,10 @@ class Benchmark:
     def digest(self) -> str:
         rows = (repr(sorted(format_placeless_row(task).items())) for task in self.tasks.values())
         return hashlib.sha256("\0".join(rows).encode()).hexdigest()[:16]
+
+    @cached_property
+    def reward_digest(self) -> str | None:
+        return digest_own_reward(self.config)
 
     def check(self, fresh: bool = False) -> None:
         """Raise BadInput or MissingTool if unrelated files would be overwritten, or answers cannot be verified here."""

@@ -19,13 +19,14 @@ from haloforge.benchmark.local import measure_local_model
 from haloforge.benchmark.served import Server, measure_served_model
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Answer, Sample, Task, VerifiedSample, VerifyResult
+from haloforge.core.records import SCORED, Answer, Sample, Task, VerifiedSample, VerifyResult
 from haloforge.core.secrecy import hide_secrets
 from haloforge.judge.judging import verify_answers
 from haloforge.judge.tasks.answers import RowAnswer
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.output import OutputFolder
+from haloforge.run.rollout.abstention import is_abstention, settle_abstentions
 from haloforge.run.rollout.metrics import find_commonest_reason
 
 __all__ = ["Benchmark", "Server", "collect_references", "judge_answers", "measure_model"]
@@ -101,7 +102,12 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
     """Compute the figures, write them to the result file, and return them."""
     from haloforge.run.versions import collect_versions
 
-    verified = measured.verified
+    # There is no starting model here, so an abstention counts as this model's own lowest reward, or as 0.
+    results = [judged.result for judged in measured.verified]
+    abstentions = sum(is_abstention(result.status, result.trust) for result in results)
+    floor = min([0.0, *(result.reward or 0.0 for result in results if result.status == SCORED)])
+    verified = settle_abstentions(measured.verified, benchmark.tasks, floor)
+
     trained_on = measured.trained_on
     outcomes = figures.collect_task_outcomes(verified, benchmark.tasks, benchmark.groups)
     generation = benchmark.config.generation
@@ -135,6 +141,10 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
 
     trained_ids = {*trained_on}
     unseen_tasks = {id_: task for id_, task in benchmark.tasks.items() if id_ not in trained_ids}
+    if benchmark.reward_digest:
+        result["reward_digest"] = benchmark.reward_digest
+    if abstentions:
+        result["abstentions"] = {"count": abstentions, "counted_as": floor}
     if benchmark.command:
         result["command"] = hide_secrets(benchmark.command)
     if measured.costs:

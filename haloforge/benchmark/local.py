@@ -12,7 +12,7 @@ from typing import Any
 
 from haloforge import config as schema
 from haloforge.benchmark.contamination import read_trained_texts, was_trained_on
-from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, list_requests
+from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, SamplesFolder, list_requests
 from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import Question, blank_images, build_question, end_on_token
 from haloforge.core.errors import BadInput
@@ -31,7 +31,6 @@ from haloforge.model.project_form import apply_form, decide_form, set_form
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
-from haloforge.run.folders.output import OutputFolder
 from haloforge.run.verifier_settings import load_trl_decoder, open_run_cache
 
 
@@ -111,7 +110,7 @@ def _fit_settings(requested: schema.RaftConfig, start: StartPoint, stored: dict[
 
 
 def _record_identity(
-    benchmark: Benchmark, start: StartPoint, folder: OutputFolder, ends_on_token: bool | None
+    benchmark: Benchmark, start: StartPoint, folder: SamplesFolder, ends_on_token: bool | None
 ) -> Benchmark:
     """Record the model, tasks and settings of the samples. Return the benchmark, with a resumed one's template date.
 
@@ -136,7 +135,7 @@ def _record_identity(
 
     if stored and "chat_template" not in stored["model"]:
         del identity["model"]["chat_template"]  # its absence marks a folder of an earlier release
-    folder.write_json(IDENTITY_FILE, identity)
+    folder.store_identity(identity, benchmark.reward_digest)
     return benchmark
 
 
@@ -145,7 +144,7 @@ async def _sample_and_verify(
     start: StartPoint,
     questions: dict[str, Question],
     first_prompt: RenderedPrompt,
-    folder: OutputFolder,
+    folder: SamplesFolder,
     quiet: bool,
     watch: RunWatch,
 ) -> tuple[list[VerifiedSample], list[VerifiedSample], dict[str, float], str]:

@@ -171,6 +171,10 @@ def _list_omissions(result: Result, judged: int, task_count: int) -> list[str]:
 
     if result.get("trained_on") and not result.get("tasks"):
         notes.append("the model was trained on all of these tasks, so pass_rate is null: measure with others")
+    if "abstentions" in result:
+        notes.append(
+            "the reward abstained on {count} answers, which count as {counted_as:g}".format(**result["abstentions"])
+        )
     if result.get("without_verdict"):
         cause = f", mostly because: {result['without_verdict_reason']}" if result.get("without_verdict_reason") else ""
         if "; it knows " in cause:

@@ -17,7 +17,7 @@ from typing import Any, Literal, get_args
 from haloforge import config as schema
 from haloforge.benchmark.asking import CHAT_TOKENS, Asker, find_fillable_gap
 from haloforge.benchmark.collector import REQUESTS_FILE, Collector, summarise_requests
-from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, list_requests
+from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, SamplesFolder, list_requests
 from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import blank_images, build_question
 from haloforge.benchmark.results import is_same_model
@@ -33,7 +33,6 @@ from haloforge.model.server.quirks import LIMIT_NAMES
 from haloforge.progress.listeners import ProgressFile, closing_progress, make_terminal_listeners, ticking
 from haloforge.progress.stages import ListenerGroup
 from haloforge.progress.terminal import cancel_on_sigterm
-from haloforge.run.folders.output import OutputFolder
 
 log = logging.getLogger("haloforge")
 
@@ -97,7 +96,7 @@ def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh
 
 
 async def _measure(
-    benchmark: Benchmark, client: Client, server: Server, folder: OutputFolder, quiet: bool
+    benchmark: Benchmark, client: Client, server: Server, folder: SamplesFolder, quiet: bool
 ) -> Measurement:
     config = benchmark.config
     stored_identity = _read_identity(folder)
@@ -211,7 +210,7 @@ async def _identify_model(client: Client) -> tuple[dict[str, Any], list[str]]:
     return identity, listed_models
 
 
-def _read_identity(folder: OutputFolder) -> dict[str, Any]:
+def _read_identity(folder: SamplesFolder) -> dict[str, Any]:
     """Return the settings of the folder's samples, or {} without samples. Raises BadInput for a local model's."""
     if not any(True for _ in RowFile(folder.path / "samples.jsonl").read()):
         return {}
@@ -224,7 +223,7 @@ def _read_identity(folder: OutputFolder) -> dict[str, Any]:
 
 
 def _require_same_run(
-    benchmark: Benchmark, folder: OutputFolder, stored_identity: dict[str, Any], request_identity: dict[str, Any]
+    benchmark: Benchmark, folder: SamplesFolder, stored_identity: dict[str, Any], request_identity: dict[str, Any]
 ) -> None:
     """Record the settings that affect the answers. Raises BadInput if the folder has answers from other settings."""
     config_identity = schema.select_identity(benchmark.config)
@@ -237,4 +236,4 @@ def _require_same_run(
     }
     identity = seal_secrets(identity)
     folder.require_same(stored_identity or None, identity)
-    folder.write_json(IDENTITY_FILE, identity)
+    folder.store_identity(identity, benchmark.reward_digest)

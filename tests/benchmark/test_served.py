@@ -18,7 +18,9 @@ import pytest
 from typer.testing import CliRunner
 
 from haloforge.benchmark.asking import CHAT_TOKENS, Asker
+from haloforge.benchmark.comparing import compare_results
 from haloforge.config import RaftConfig
+from haloforge.core.errors import BadInput
 from haloforge.core.records import Place, SampleRequest, Task
 from haloforge.model.server.address import parse_address
 from haloforge.model.server.client import Client
@@ -388,3 +390,27 @@ def test_llama_cpps_own_server_is_measured_and_teaches(llama_server, tasks, gaps
 
     words = ["data", "answer", str(tasks), "--backend=openai", "--model=m", f"--url={llama_server}"]
     assert "1 new rows" in CliRunner().invoke(app, words).output
+
+
+def test_an_edited_reward_scores_the_stored_answers_again_and_is_not_compared_with_the_old_one(service, tasks):
+    reward = tasks.with_name("graded_answers.py")
+    service.answer = solve
+    results = []
+    for value in (1, 20):
+        reward.write_text(f"def reward(completions):\n    return [{value}] * len(completions)\n")
+        results.append(run(service.url, tasks, f"--verifier={reward}:reward")[0])
+    assert [result["greedy"] for result in results] == [1, 20]
+    assert len(list_asked(service)) == 3
+    with pytest.raises(BadInput, match="different rewards"):
+        compare_results(*results)
+
+
+def test_a_model_does_not_gain_by_making_the_reward_abstain(service, tasks):
+    reward = tasks.with_name("abstaining.py")
+    reward.write_text(
+        "def reward(completions):\n    return [1 if 'square' in text else None for text in completions]\n"
+    )
+    service.answer = solve
+    result, output = run(service.url, tasks, f"--verifier={reward}:reward")
+    assert result["greedy"] == 1 / 3
+    assert "the reward abstained on 2 answers, which count as 0" in output

@@ -91,7 +91,14 @@ BENCHMARK_SAMPLES = Layout(
     record="identity.json",
     record_key="tasks",
     first_file="progress.json",
-    names=("samples.jsonl", "verified.jsonl", "blank_samples.jsonl", "blank_verified.jsonl", "requests.jsonl"),
+    names=(
+        "samples.jsonl",
+        "verified.jsonl",
+        "blank_samples.jsonl",
+        "blank_verified.jsonl",
+        "requests.jsonl",
+        EARLIER_REWARDS_FOLDER,
+    ),
 )
 LAYOUTS = (RAFT, SFT, BENCHMARK_SAMPLES)
 

@@ -10,6 +10,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.markdown import BLOCK
 from tests.support.paths import ROOT
 
@@ -66,6 +68,11 @@ def test_a_language_is_added_as_the_page_says(tmp_path, home):
     assert (row("right", said)["status"], row("right", said)["trust"]) == ("passed", "output")
     assert row("wrong", said)["status"] == "wrong_answer"
     assert row("broken", said)["status"] == "compile_error"
+
+
+@pytest.mark.long
+def test_a_test_framework_is_added_as_the_page_says(tmp_path, home):
+    follow(r"Add a C or C\+\+ test framework", tmp_path)
 
 
 def test_a_verifier_is_added_as_the_page_says(tmp_path, home):

@@ -81,6 +81,13 @@ SOURCES = {
     **_pin_contest("kth-challenge-2014", "23728bb9a890841ffe7fccfc8e19a2f4904dae56"),
     **_pin_contest("kth-challenge-2015", "d40226e72c62d96154fa72d2b8b30f95d44880e6"),
     **_pin_contest("po-kattis-training", "606ba0462163b3281dd086f048d37bd4e7b97c29"),
+    "catchorg/Catch2": Source(
+        "a6ee7e20cd4011129816df7992c1a9db2ef4b58f",
+        "/extras/catch_amalgamated.*",
+        "Catch2 3.7.1, by its authors; BSL-1.0",
+    ),
+    "exercism/c": Source("219e653795c90431eb02aed73965c8dcb89fe9ed", *_EXERCISES),
+    "exercism/cpp": Source("7d2e8e45f0530227ea05ad094dcb076a3edcc11a", *_EXERCISES),
     "exercism/go": Source("ae1477abfeeb9fbeaf971caee220e91f9e4df790", *_EXERCISES),
     "exercism/java": Source("d8e92d5ba47a37afb6f10f1d9e1117b72c1656d5", *_EXERCISES),
     "exercism/javascript": Source("295540983b6323edcfd457b3163ad6c63608f2da", *_EXERCISES),

@@ -106,8 +106,11 @@ def _extract_once(text: str, task_language: str | None, entry_points: Sequence[s
 
     language = lead.language or task_language or detect_language(lead.code)
     blocks = _drop_repetitions(blocks[-MAX_BLOCKS:], language)
-    ranks = [_rank_block(block, lead, prompt, language) for block in blocks]
-    codes = resolve_own_files([block.code for block in blocks], language, reply)
+    resolved = resolve_own_files([block.code for block in blocks], language, reply)
+
+    # A block that became part of another one is now empty.
+    codes = [code for code in resolved if code]
+    ranks = [_rank_block(block, lead, prompt, language) for block, code in zip(blocks, resolved, strict=True) if code]
     return Extracted(build_program(codes, language, entry_points, ranks), lead.language or None)
 
 

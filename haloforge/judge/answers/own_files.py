@@ -9,8 +9,10 @@ from collections.abc import Collection, Sequence
 
 from haloforge.judge.answers.lexing import parse_python
 from haloforge.judge.answers.names import find_unshared_lines, parse_piece
+from haloforge.judge.languages.gnu.own_headers import resolve_own_header
 
 _FILE = re.compile(r"\b(\w+)\.(?:py|rs)\b")
+_C_FILE = re.compile(r"\b[\w-]+\.(?:[ch]|cc|hh|[ch]pp|[ch]xx)\b")
 _MODULE = re.compile(r"^(?:pub )?mod (\w+);", re.M)
 
 
@@ -22,6 +24,8 @@ def resolve_own_files(codes: Sequence[str], language: str | None, text: str) -> 
         return [_resolve_python(code, file_stems - sys.stdlib_module_names, defined) for code in codes]
     if file_stems and language == "rust":
         return _resolve_rust(codes, text)
+    if language in ("c", "cpp", "cpp-windows"):
+        return resolve_own_header(codes, _find_block_names(codes, text, _C_FILE))
     return [*codes]
 
 
@@ -67,7 +71,7 @@ def _build_module_stand_ins(aliases: Sequence[ast.alias], code: str) -> tuple[se
 
 def _resolve_rust(codes: Sequence[str], text: str) -> list[str]:
     """Inline each `mod name;`, and empty the block that was its file."""
-    named_blocks = _find_named_blocks(codes, text)
+    named_blocks = {name: codes[index] for index, name in _find_block_names(codes, text, _FILE).items()}
     files = {name: code for name, code in named_blocks.items() if not _MODULE.search(code)}
     declared = [name for code in codes for name in _MODULE.findall(code)]
     inlined = {files[name] for name in declared if name in files}
@@ -83,15 +87,16 @@ def _resolve_rust(codes: Sequence[str], text: str) -> list[str]:
     return resolved[::-1]
 
 
-def _find_named_blocks(codes: Sequence[str], text: str) -> dict[str, str]:
-    """Map each file's stem to its block. The file's name appears before the block or in its first line."""
-    files = {}
+def _find_block_names(codes: Sequence[str], text: str, file_name: re.Pattern[str]) -> dict[int, str]:
+    """Map the index of a block to its file's name, which appears before the block or in its first line."""
+    block_names = {}
     previous_end = 0
-    for code in codes:
+    for index, code in enumerate(codes):
         start = max(previous_end, text.find(code.strip(), previous_end))
         first_line = code.partition("\n")[0]
-        names = _FILE.findall(text[previous_end:start] + first_line)
+        is_directive = first_line.lstrip().startswith("#")  # an #include names another file
+        names = file_name.findall(text[previous_end:start] + ("" if is_directive else first_line))
         if names:
-            files[names[-1]] = code
+            block_names[index] = names[-1]
         previous_end = start + len(code.strip())
-    return files
+    return block_names

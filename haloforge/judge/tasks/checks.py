@@ -12,7 +12,6 @@ from haloforge.core.records import TESTS_KINDS, Case, Checker
 from haloforge.judge.answers.detect import detect_main_language, parse_language
 from haloforge.judge.answers.lexing import explain_syntax_error, parse_python
 from haloforge.judge.languages import LANGUAGES
-from haloforge.judge.languages.gnu.includes import is_header, is_source
 from haloforge.judge.tasks import fields
 from haloforge.judge.tasks.files import Row, shorten
 from haloforge.judge.tasks.further_tests import add_further_tests
@@ -60,9 +59,18 @@ def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
 
 
 def _parse_included_files(row: Row) -> dict[str, Any]:
-    """Read the name by which C or C++ tests include the answer."""
-    code_path = fields.read_text_field(row, "code_path") or ""
-    return {"code_path": code_path} if is_source(code_path) or is_header(code_path) else {}
+    """Read the files that C or C++ tests may include, and the name by which they include the answer."""
+    if not _has_c_tests(row):
+        return {}
+    code_path = fields.read_text_field(row, "code_path") or None
+    return {"files": _parse_files(row, code_path), "code_path": code_path}
+
+
+def _has_c_tests(row: Row) -> bool:
+    tests = row.get("tests") or row.get("test_cases")
+    return (
+        isinstance(tests, str) and detect_main_language(tests) in ("c", "cpp") and "#include" in tests.replace(" ", "")
+    )
 
 
 def _parse_test_code(row: Row, tests: Any, kind: str) -> str:
@@ -124,7 +132,9 @@ _KIND_DESCRIPTIONS = {
     "go_test": "a Go test file with a package line and Test functions",
     "append_go_test": "Go Test functions without a package line",
 }
-_FOREIGN_FRAMEWORK = re.compile(r"\b(?:gtest|catch2|doctest(?=\.h|/)|NUnit|Xunit|Microsoft\.VisualStudio\.TestTools)\b")
+_FOREIGN_FRAMEWORK = re.compile(
+    r"\b(?:boost/test|cppunit|CppUTest|criterion(?=/)|NUnit|Xunit|Microsoft\.VisualStudio\.TestTools)\b"
+)
 _DETECTION_ORDER = ("append_cfg_test", "go_test", "append_go_test", "append_main", "python")
 
 
@@ -138,7 +148,7 @@ def _detect_tests_kind(row: Row, tests: Any, read_fields: tuple[str, ...]) -> st
         if kind == "stdio" and tests is None:
             raise BadInput("tests_kind is 'stdio', but the row has no tests; expected a list of cases")
         return kind
-    if row.get("files") or row.get("cmd"):
+    if row.get("cmd") or (row.get("files") and not _has_c_tests(row)):
         return "files"
     if tests is None:
         refuse_unread_tests(row, read_fields)
@@ -171,15 +181,22 @@ def _detect_tests_kind(row: Row, tests: Any, read_fields: tuple[str, ...]) -> st
 
 
 def _parse_project(row: Row) -> dict[str, Any]:
-    files = row.get("files") or {}
-    if not isinstance(files, dict):
-        raise BadInput(f"files is {shorten(files)}; expected an object")
     code_path = fields.read_text_field(row, "code_path")
+    files = _parse_files(row, code_path)
     cmd = fields.read_text_field(row, "cmd")
     if not code_path or not cmd:
         raise BadInput(f"{'cmd' if code_path else 'code_path'} is missing; a project has files, code_path and cmd")
+    return {"files": files, "code_path": code_path, "cmd": cmd}
 
-    for name, text in [*files.items(), (code_path, "")]:
+
+def _parse_files(row: Row, code_path: str | None) -> dict[str, str]:
+    """Read the row's `files`. Raises BadInput if one of them, or `code_path`, is no relative path."""
+    files = row.get("files") or {}
+    if not isinstance(files, dict):
+        raise BadInput(f"files is {shorten(files)}; expected an object")
+
+    answer_file = {code_path: ""} if code_path else {}
+    for name, text in (answer_file | files).items():
         if not isinstance(text, str):
             raise BadInput(f"files: {name} is {shorten(text)}; expected a text")
         path = PurePosixPath(name)
@@ -187,7 +204,7 @@ def _parse_project(row: Row) -> dict[str, Any]:
         is_malformed = not path.parts or "\0" in name
         if is_outside or is_malformed:
             raise BadInput(f"files: {shorten(name)} is outside of the project; expected a relative path")
-    return {"files": dict(files), "code_path": code_path, "cmd": cmd}
+    return dict(files)
 
 
 def parse_checker(row: Row) -> Checker | None:

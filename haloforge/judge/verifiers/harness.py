@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import secrets
 import shlex
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 NONCE_BYTES = 16
@@ -52,6 +53,32 @@ class HarnessSecret:
 
 
 @dataclass(frozen=True, slots=True)
+class HarnessReport:
+    """What a harness has printed."""
+
+    passed: int | None
+    """The number of tests that passed, or None if there is no proof of it."""
+    total: int
+    failed_test: bytes = b""
+    """The name of the first test that failed or did not end, if the harness knows names."""
+    message: bytes = b""
+    """What was printed during that test."""
+
+
+@dataclass(frozen=True, slots=True)
+class FrameworkCode:
+    """A test framework, as code that is compiled once on each machine."""
+
+    name: str
+    header: str
+    """The code with which the main file begins."""
+    library: str
+    files: tuple[tuple[str, str], ...]
+    """The name and text of each of the framework's files, if the task brings them along."""
+    link_flags: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class HarnessProgram:
     """A program with its harness, ready to be built."""
 
@@ -66,6 +93,11 @@ class HarnessProgram:
     """The harness's source files, which are deleted before the program runs."""
     idle_tests: str = ""
     """Trivial tests that any program passes. Set for slow test frameworks, to measure their start-up time."""
+    source_file: str = ""
+    """The key of `files` with a part of the answer that is compiled separately."""
+    framework: FrameworkCode | None = None
+    read_report: Callable[[bytes], HarnessReport] | None = None
+    """Reads the program's output, if only the run tells how many tests there are."""
 
 
 def parse_test_arguments(cmd: str, *runner: str) -> list[str]:

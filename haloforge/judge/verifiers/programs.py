@@ -35,7 +35,7 @@ from haloforge.judge.verifiers import checkers, rewards
 from haloforge.judge.verifiers.base import Verifier, classify_ending, make_printable, refuse_answers
 from haloforge.judge.verifiers.builds import MEMORY_MB, Language, Probes, Unit, choosing, run_in_sandbox
 from haloforge.judge.verifiers.builds.builder import Builder, BuildResult, check_toolchain
-from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret, UnsupportedTests
+from haloforge.judge.verifiers.harness import HarnessProgram, HarnessReport, HarnessSecret, UnsupportedTests
 from haloforge.judge.verifiers.limits import (
     check_reference,
     compute_reference_limit,
@@ -468,8 +468,13 @@ class ProgramVerifier(Verifier):
             checks_by_running=bool(harness) or 0 < len(trial.cases) <= FEW_CASES,
         )
 
-        if harness and language.asks_for_warnings(unit.cflags) and not self._builds_alone(language, unit, trial):
-            return
+        if harness:
+            # A separate source file shows its warnings in the one build.
+            needs_own_build = language.asks_for_warnings(unit.cflags) and not harness.source_file
+            if needs_own_build and not self._builds_alone(language, unit, trial):
+                return
+            unit = replace(unit, source_file=harness.source_file, framework=harness.framework)
+
         with self.builder.build(self.box, language, unit, harness.commands if harness else ()) as (test_sandbox, built):
             trial.level = test_sandbox.level
             trial.cpu_s = trial.cpu_s + built.cpu_s
@@ -496,7 +501,9 @@ class ProgramVerifier(Verifier):
 
     def _builds_alone(self, language: Language, unit: Unit, trial: _Trial) -> bool:
         """Build the answer and its tests without the harness, whose warnings must not count. Failure ends the trial."""
-        without_harness = replace(unit, main=trial.program.main, files=trial.program.files, entry="")
+        program = trial.program
+        has_main = language.has_entry(program.files[program.main])
+        without_harness = replace(unit, main=program.main, files=program.files, link=has_main, entry="")
         with self.builder.build(self.box, language, without_harness) as (opened, built):
             trial.level = opened.level
             trial.cpu_s += built.cpu_s
@@ -552,18 +559,26 @@ class ProgramVerifier(Verifier):
         if harness.harness_files:
             test_sandbox.run([find_tool_path("rm"), "-f", "--", *harness.harness_files])
         status, details, stdout = self._run(test_sandbox, language, trial.secret.nonce.encode(), trial)
-        proven_passed = trial.secret.count_passed(stdout, harness.total)
-        trial.passed = proven_passed or 0
+        if harness.read_report:
+            report = harness.read_report(stdout)
+        else:
+            report = HarnessReport(trial.secret.count_passed(stdout, harness.total), harness.total)
+        trial.passed = report.passed or 0
+        trial.total = report.total
 
         if status and status != r.RUNTIME_ERROR:
             trial.end(status, details)
-        elif proven_passed == harness.total and not status:
-            trial.end(r.PASSED, f"{proven_passed} of {harness.total} tests")
-        elif proven_passed is not None:
-            later_failure = f", but the program then failed: {details}" if proven_passed == harness.total else ""
-            trial.end(r.TESTS_FAILED, f"{proven_passed} of {harness.total} tests passed{later_failure}")
+        elif report.passed == report.total and not status:
+            trial.end(r.PASSED, f"{report.passed} of {report.total} tests")
+        elif report.passed is not None:
+            later_failure = f", but the program then failed: {details}" if report.passed == report.total else ""
+            trial.end(r.TESTS_FAILED, f"{report.passed} of {report.total} tests passed{later_failure}")
         else:
             trial.end(r.TESTS_FAILED, details or "the program ended before all tests had run")
+
+        if report.failed_test and trial.status != r.PASSED:
+            trial.details += f"; first failure: {make_printable(report.failed_test, 120)}"
+            trial.error = make_printable(report.message) or None
 
     def _run_case(self, test_sandbox: Sandbox, language: Language, trial: _Trial, case: Case) -> tuple[str, str]:
         stdin = case.stdin.encode("utf-8", "surrogateescape")
@@ -640,9 +655,9 @@ def _explain_no_harness(
 ) -> str:
     """Return the reason why the harness cannot call these tests, whatever the answer is; "" if it can."""
     project_files, path = place_answer("", dict(files), path, language.name)
-    program = Program(
-        language.name, kind, "", tests, project_files, SOURCE_FILES[language.name], (), cmd=cmd, code_path=path
-    )
+    task = Task("", "", language.name, tests=tests, tests_kind=kind)
+    main = SOURCE_FILES[language.name]
+    program = Program(language.name, kind, "", tests, project_files, main, (), cmd=cmd, code_path=path, task=task)
     try:
         if language.drive:
             language.drive(program, HarnessSecret())

@@ -73,12 +73,12 @@ def test_what_python_tests_lack_is_named_too(auto):
 @pytest.mark.parametrize(
     ("language", "tests"),
     [
-        ("cpp", "#include <gtest/gtest.h>\nTEST(A, B) { EXPECT_EQ(1, 1); }"),
+        ("cpp", "#include <boost/test/unit_test.hpp>\nBOOST_AUTO_TEST_CASE(a) {}"),
         ("csharp", "using Xunit;\n[Fact] void A() {}"),
     ],
 )
 def test_a_framework_that_is_not_run_is_named(language, tests):
-    with pytest.raises(BadInput, match=r"written for (gtest|Xunit)"):
+    with pytest.raises(BadInput, match=r"written for (boost/test|Xunit)"):
         make_task(language, tests)
 
 

@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from haloforge.judge.languages.gnu.frameworks import FRAMEWORKS, write_include_pattern
 from haloforge.judge.languages.record import (
     BLOCK_COMMENT,
     DOUBLE_QUOTED,
@@ -24,6 +25,9 @@ _SYNTAX = Syntax(
 )
 _C = r"(?:c|C|ANSI C|gnu c|GNU C)(?:89|90|99|11|17|23)?"
 _CPP = r"(?i)c\+\+|\bcpp|\bg\+\+"
+_C_FRAMEWORK = write_include_pattern(works_in_c=True)
+_CPP_FRAMEWORK = write_include_pattern(works_in_c=False)
+_FRAMEWORK_PACKAGES = tuple(framework.package for framework in FRAMEWORKS if framework.package.files)
 _make_record = partial(KnownLanguage, syntax=_SYNTAX, toolchains="build:TOOLCHAINS", assembler="assemble:assemble")
 
 RECORDS = (
@@ -46,6 +50,7 @@ RECORDS = (
         family="cpp",
         tools=(KnownTool("gcc", "gcc libc6-dev", "gcc"), KnownTool("clang", "clang", "clang")),
         twice='#include <stdio.h>\nint main(void) { int n; scanf("%d", &n); printf("%d\\n", FACTOR * n); return 0; }\n',
+        main=_C_FRAMEWORK,
         tests_to_ask_for="an `int main(void)` with `assert`s, which includes <assert.h> and does not repeat the "
         "solution",
     ),
@@ -70,10 +75,11 @@ RECORDS = (
             (3, r"\b(?:const\s+)?string\s*&|\boperator\s*[<>=+*()\[\]-]+\s*\(|\bdelete(?:\[\])?\s+\w+;"),
         ),
         rank=7,
-        tools=(KnownTool("g++", "g++", "gcc-c++"), KnownTool("clang++", "clang", "clang")),
+        tools=(KnownTool("g++", "g++", "gcc-c++"), KnownTool("clang++", "clang", "clang"), *_FRAMEWORK_PACKAGES),
         twice="#include <iostream>\nint main() { int n; std::cin >> n; std::cout << FACTOR * n << std::endl; }\n",
         out_of_memory="std::bad_alloc",
-        main=r"\b(?:int|void|auto|signed)\s+main\s*\(|^main\s*\(",
+        main=rf"\b(?:int|void|auto|signed)\s+main\s*\(|^main\s*\(|{_CPP_FRAMEWORK}",
+        test_code=_CPP_FRAMEWORK,
         tests_to_ask_for="an `int main()` with `assert`s, which includes <cassert> and does not repeat the solution",
         function_end="\n}",
         humaneval_x={"tests_kind": "append_main"},

@@ -5,13 +5,15 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 
 from haloforge.judge.answers.lexing import mask_literals
 from haloforge.judge.languages.gnu import dependencies, harness
+from haloforge.judge.languages.gnu.layout import ANSWER_FOLDER
 from haloforge.judge.languages.gnu.macros import join_lines
 from haloforge.judge.languages.gnu.precompiled import find_leading_headers
-from haloforge.judge.verifiers.builds import PROGRAM_FILE, Build, Language, Preamble, Unit
+from haloforge.judge.verifiers.builds import LIBRARY_FILE, PROGRAM_FILE, Build, Language, Preamble, Unit
 from haloforge.judge.verifiers.toolchain import find_lenient_flags, find_linker_flags, find_tool_path, has_tool
 
 _MAIN = re.compile(r"\b(?:w?main|w?WinMain)\s*\)?\s*\(|^[ \t]*#[ \t]*define[ \t]+\w+[ \t]+main[ \t]*$", re.M)
@@ -21,7 +23,10 @@ _MAIN = re.compile(r"\b(?:w?main|w?WinMain)\s*\)?\s*\(|^[ \t]*#[ \t]*define[ \t]
 _GCC_FLAGS = ("-O1", "-fmax-errors=3", "-fno-diagnostics-show-caret", "-fdiagnostics-color=never")
 _CLANG_FLAGS = ("-O1", "-ferror-limit=3", "-fno-caret-diagnostics", "-fno-color-diagnostics")
 _STANDARD = {"c": "-std=gnu17", "cpp": "-std=gnu++20"}
+_SOURCE = {"c": "c", "cpp": "c++"}
 _HEADER = {"c": "c-header", "cpp": "c++-header"}
+_LOCAL_FOLDERS = ("-iquote", ANSWER_FOLDER, "-iquote", ".")
+"""Lets the answer's files and the task's include each other."""
 _PRECOMPILE_SAFE_FLAG = re.compile(
     r"-(?:std=[\w+]+|O\w*|g\d?|[DU]\w+(?:=\w*)?|W(?![lap],)[\w=+-]*|pthread|m\w+(?:=[\w.-]+)?)"
 )
@@ -54,39 +59,69 @@ def has_main(code: str) -> bool:
 
 def build(source: str, compiler: str, unit: Unit) -> Build:
     """Return the commands that build the unit as `source`, which is c or cpp."""
-    flags = _CLANG_FLAGS if compiler.startswith("clang") else _GCC_FLAGS
-    lenient = find_lenient_flags(find_tool_path(compiler)) if source == "c" else ()
-    own_flags = (compiler, _STANDARD[source], *flags, *lenient, *_choose_warnings(unit))
     compile_flags, link_flags = _split_flags(unit.cflags)
-    argv = (*own_flags, *compile_flags)
+    argv = _write_compile_command(source, compiler, unit, _choose_warnings(unit), compile_flags)
+    preamble = _choose_preamble(source, argv, unit, compile_flags)
 
-    preamble = None
-    if all(map(_PRECOMPILE_SAFE_FLAG.fullmatch, compile_flags)):
-        headers = find_leading_headers(unit.files.get(unit.main, ""))
-        if headers:
-            preamble = Preamble((*argv, "-x", _HEADER[source]), headers)
-
+    # These flags change no header of the preamble, and without them each set of headers is precompiled only once.
     if unit.by_output and not any("ONLINE_JUDGE" in flag for flag in unit.cflags):
-        # Not in the preamble's flags: the macro changes no header, and each header set is precompiled only once.
         argv += ("-DONLINE_JUDGE",)
+    if any(name.startswith(f"{ANSWER_FOLDER}/") for name in unit.files):
+        argv += _LOCAL_FOLDERS
 
     if unit.check_only:
-        argv += ("-fsyntax-only", unit.main)
-    elif not unit.link:
-        argv += ("-o", PROGRAM_FILE, unit.main, "-c")
-    else:
-        argv += _choose_linker_flags(compiler, unit.cflags)
-        argv += ("-o", PROGRAM_FILE, unit.main, *_choose_libraries(source, compiler, link_flags))
-    commands: tuple[tuple[str, ...], ...] = (argv,)
+        return Build(((*argv, "-fsyntax-only", unit.main),), preamble=preamble)
+    if not unit.link:
+        return Build(((*argv, "-o", PROGRAM_FILE, unit.main, "-c"),), preamble=preamble)
+
+    if unit.framework:
+        link_flags = (LIBRARY_FILE, *link_flags, *unit.framework.link_flags)
+    linking = (*_choose_linker_flags(compiler, unit.cflags), "-o", PROGRAM_FILE)
+    libraries = _choose_libraries(source, compiler, link_flags)
+    commands = [(*argv, *linking, unit.main, *libraries)]
+    if unit.source_file:
+        # The source file gets neither the tests' preamble, nor the `-w` that their harness needs.
+        main_object = harness.name_object_file(unit.entry)
+        warnings = _choose_warnings(replace(unit, entry=""))
+        source_argv = _write_compile_command(source, compiler, unit, warnings, compile_flags)
+        commands = [
+            (*argv, "-o", main_object, unit.main, "-c"),
+            (*source_argv, *_LOCAL_FOLDERS, *linking, unit.source_file, main_object, *libraries),
+        ]
 
     # An answer must not define library functions that the tests rely on. A static program always defines them.
-    is_linked = unit.link and not unit.check_only
-    is_static = any("static" in flag for flag in unit.cflags)
-    if unit.entry and is_linked and not is_static:
+    if unit.entry and not any("static" in flag for flag in unit.cflags):
         names = harness.name_symbols_file(unit.entry)
         script = _SYMBOL_CHECK_SCRIPT.format(program=PROGRAM_FILE, names=names, refused=harness.REFUSAL_TEXT)
-        commands += (("sh", "-c", script),)
-    return Build(commands, preamble=preamble)
+        commands.append(("sh", "-c", script))
+
+    if not unit.framework:
+        return Build(tuple(commands), preamble=preamble)
+    library_flags = tuple(flag for flag in compile_flags if not _WARNING_FLAG.match(flag))
+    library_argv = _write_compile_command(source, compiler, unit, ("-w",), library_flags)
+    library = Preamble((*library_argv, "-c", "-x", _SOURCE[source]), (), unit.framework.library, unit.framework.files)
+    return Build(tuple(commands), files=dict(unit.framework.files), preamble=preamble, library=library)
+
+
+def _write_compile_command(
+    source: str, compiler: str, unit: Unit, warnings: tuple[str, ...], row_flags: tuple[str, ...]
+) -> tuple[str, ...]:
+    """Return the compiler and its flags. The row's come last, so that they override ours."""
+    flags = _CLANG_FLAGS if compiler.startswith("clang") else _GCC_FLAGS
+    lenient = find_lenient_flags(find_tool_path(compiler)) if source == "c" else ()
+    unoptimised = ("-O0",) if unit.framework else ()  # optimising a framework's macros takes longer than any test
+    return (compiler, _STANDARD[source], *flags, *unoptimised, *lenient, *warnings, *row_flags)
+
+
+def _choose_preamble(source: str, argv: tuple[str, ...], unit: Unit, row_flags: tuple[str, ...]) -> Preamble | None:
+    """Return the start of the main file that may be precompiled."""
+    header_argv = (*argv, "-x", _HEADER[source])
+    if unit.framework:
+        return Preamble(header_argv, (), unit.framework.header, unit.framework.files)
+    if not all(map(_PRECOMPILE_SAFE_FLAG.fullmatch, row_flags)):
+        return None
+    headers = find_leading_headers(unit.files.get(unit.main, ""))
+    return Preamble(header_argv, headers) if headers else None
 
 
 def asks_for_warnings(cflags: Sequence[str]) -> bool:
@@ -151,6 +186,7 @@ def _make_language(name: str, compiler: str) -> Language:
         asks_for_warnings=asks_for_warnings,
         list_dependencies=dependencies.list_dependencies,
         find_answers_file=None if windows else dependencies.find_answers_file,
+        find_framework=dependencies.find_framework_code,
         kinds=() if windows else ("append_main",),
         smallest="int main(void) { return 0; }\n",
     )

@@ -6,29 +6,71 @@ name in a folder that `cflags` name. The tests must never get that file, or ever
 
 from __future__ import annotations
 
+import posixpath
 import re
+import shlex
 from collections.abc import Iterator
 from dataclasses import replace
+from pathlib import PurePosixPath
 
 from haloforge.core.records import Task
+from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals, replace_spans
+from haloforge.judge.languages.gnu.framework_code import (
+    find_framework,
+    is_frameworks_header,
+    write_framework_code,
+    write_probe,
+)
+from haloforge.judge.languages.gnu.frameworks.record import Framework
 from haloforge.judge.languages.gnu.includes import Include, is_source, list_includes
 from haloforge.judge.languages.gnu.layout import is_answers_file
 from haloforge.judge.languages.gnu.precompiled import ORDERED_HEADERS, UNORDERED_HEADERS
 from haloforge.judge.verifiers.builds import Dependency, Probes, find_begun_code
-from haloforge.judge.verifiers.harness import UnsupportedTests
+from haloforge.judge.verifiers.harness import FrameworkCode, UnsupportedTests
 
-_DEBIAN_PACKAGES = {"boost": "libboost-dev", "openssl": "libssl-dev", "gtest": "libgtest-dev", "gmp.h": "libgmp-dev"}
+_DEBIAN_PACKAGES = {"boost": "libboost-dev", "openssl": "libssl-dev", "gmp.h": "libgmp-dev"}
+_MAIN = "int main(void) { return 0; }\n"
 _USUAL_STEM = re.compile(r"(?:my|user)?_?(?:solution|sol|answer|submission|student|candidate|main|code|impl)", re.I)
 """Matches what an answer's file is usually called, without its suffix."""
 
 
 def list_dependencies(task: Task) -> Iterator[Dependency]:
-    """Yield the non-standard headers outside any #if. The prompt's count too, because every answer gets them."""
+    """Yield the tests' framework, and the non-standard headers outside any #if.
+
+    The prompt's headers count too, because every answer gets them.
+    """
+    framework = find_framework(task.tests)
+    if framework:
+        yield _describe_framework(framework, task)
     for include in list_includes(f"{find_begun_code(task, 'cpp')}\n{task.tests}"):
-        is_at_hand = include.name in UNORDERED_HEADERS or is_answers_file(include, task)
-        if not include.is_conditional and not is_at_hand:
+        is_at_hand = (
+            include.name in UNORDERED_HEADERS or _is_among_files(include, task) or is_answers_file(include, task)
+        )
+        if not include.is_conditional and not is_at_hand and not is_frameworks_header(include):
             yield _describe_header(include)
+
+
+def find_framework_code(task: Task) -> FrameworkCode | None:
+    framework = find_framework(task.tests)
+    is_usable = framework and (framework.works_in_c or parse_language(task.language) != "c")
+    return write_framework_code(task, framework) if framework and is_usable else None
+
+
+def _describe_framework(framework: Framework, task: Task) -> Dependency:
+    package = framework.package
+    if package.debian:
+        remedy = f"install it (apt-get install {package.debian}, or dnf install {package.fedora})"
+    else:
+        remedy = f"get it from {package.page}, and put it into /usr/local/include"
+    remedy += ", or name its folder in the row's cflags (-I) and in verifier.mounts"
+    if framework.files:
+        remedy += ", or give the row its files"
+    return Dependency(framework.name, remedy, write_probe(task, framework) + _MAIN, shlex.join(framework.link_flags))
+
+
+def _is_among_files(include: Include, task: Task) -> bool:
+    return include.is_quoted and posixpath.normpath(include.name) in task.files
 
 
 def _describe_header(include: Include) -> Dependency:
@@ -38,14 +80,17 @@ def _describe_header(include: Include) -> Dependency:
         f"install it{command}, or name its folder in the row's cflags (-I) and in verifier.mounts; if it is the "
         "answer's file, name it in the row's code_path"
     )
-    probe = f"#if !__has_include({include.spelling})\n#error\n#endif\nint main(void) {{ return 0; }}\n"
-    return Dependency(include.spelling, remedy, probe)
+    return Dependency(include.spelling, remedy, f"#if !__has_include({include.spelling})\n#error\n#endif\n{_MAIN}")
 
 
 def find_answers_file(task: Task, probes: Probes) -> Task:
     """Return the task with a `code_path`, if its tests include the answer. Raises UnsupportedTests."""
     candidates = [include for include in list_includes(task.tests) if _may_be_answer(include, task)]
-    present = [include for include in candidates if not probes.lacks(_describe_header(include))]
+    present = [
+        include
+        for include in candidates
+        if _is_among_files(include, task) or not probes.lacks(_describe_header(include))
+    ]
 
     # A header that exists may only declare what the answer must define. Then it stays.
     likely = [include for include in candidates if _is_likely_answer(include, task)]
@@ -71,7 +116,9 @@ def find_answers_file(task: Task, probes: Probes) -> Task:
 
 def _may_be_answer(include: Include, task: Task) -> bool:
     """Whether the file may be the answer: it is no standard header, and not known to be the answer's already."""
-    if include.name in UNORDERED_HEADERS | ORDERED_HEADERS or is_answers_file(include, task):
+    if include.name in UNORDERED_HEADERS | ORDERED_HEADERS or is_frameworks_header(include):
+        return False
+    if is_answers_file(include, task):
         return False
     has_own_folders = bool(re.search(r"(?:^|\s)-(?:I|isystem|idirafter)", task.cflags or ""))
     is_plain_name = has_own_folders and "/" not in include.name
@@ -112,4 +159,5 @@ def _name_answer(task: Task, includes: list[Include]) -> Task:
         return task
     first, *others = includes
     removals = [(other.start, other.end, "") for other in others if other.path.stem != first.path.stem]
-    return replace(task, code_path=first.path.name, tests=replace_spans(task.tests, removals))
+    files = {path: text for path, text in task.files.items() if PurePosixPath(path).stem != first.path.stem}
+    return replace(task, code_path=first.path.name, tests=replace_spans(task.tests, removals), files=files)

@@ -1,116 +1,77 @@
 """The C and C++ test harness. The tests' main is renamed, and the harness's main calls it.
 
 The answer's macros are undefined before the tests, except those that macros.py allows. The harness defines its own
-`assert`, because the C library's calls a function that an answer could replace.
+`assert`, because the C library's calls a function that an answer could replace. With a test framework, the harness also
+counts the events of the framework's reporter (frameworks/record.py).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from functools import partial
 
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import (
-    MAX_NESTING,
-    Declaration,
     find_declarations,
     find_function_name,
     find_identifiers,
     mask_literals,
     replace_spans,
 )
-from haloforge.judge.languages.gnu.layout import lay_out
-from haloforge.judge.languages.gnu.macros import KEYWORDS, join_lines, list_changed_macros, list_visible_macros
+from haloforge.judge.languages.gnu import comparisons, macros
+from haloforge.judge.languages.gnu.framework_code import find_framework, remove_framework, write_framework_code
+from haloforge.judge.languages.gnu.frameworks.record import Framework
+from haloforge.judge.languages.gnu.layout import Layout, lay_out
+from haloforge.judge.languages.gnu.report import EVENT_MARK, PLANNED_UNIT, read_report
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
-_INCLUDE_ASSERT = re.compile(r"^[ \t]*#[ \t]*include[ \t]*<(?:assert\.h|cassert)>[ \t]*$", re.M)
-_OVERLOADED = frozenset({"memchr", "strchr", "strstr"})
-"""Functions that have two overloads in the C++ library."""
-_PROTOTYPES = {
-    "memcmp": "int memcmp(const void *, const void *, __SIZE_TYPE__)",
-    "bcmp": "int bcmp(const void *, const void *, __SIZE_TYPE__)",
-    "memchr": "void *memchr(const void *, int, __SIZE_TYPE__)",
-    "strcmp": "int strcmp(const char *, const char *)",
-    "strncmp": "int strncmp(const char *, const char *, __SIZE_TYPE__)",
-    "strcasecmp": "int strcasecmp(const char *, const char *)",
-    "strncasecmp": "int strncasecmp(const char *, const char *, __SIZE_TYPE__)",
-    "strcoll": "int strcoll(const char *, const char *)",
-    "strlen": "__SIZE_TYPE__ strlen(const char *)",
-    "strchr": "char *strchr(const char *, int)",
-    "strstr": "char *strstr(const char *, const char *)",
-    "wcscmp": "int wcscmp(const __WCHAR_TYPE__ *, const __WCHAR_TYPE__ *)",
-    "wcslen": "__SIZE_TYPE__ wcslen(const __WCHAR_TYPE__ *)",
-}
-_COMPARERS = frozenset({*_PROTOTYPES, "wmemcmp"})
-"""The C library's functions that tests use to compare values."""
-_LIBRARY = find_identifiers(
-    """abort calloc exit fflush fprintf free malloc memcpy memset printf putchar puts snprintf sprintf strcpy
-    strdup"""
-)
-"""Library functions that tests call besides the function under test."""
-_OPERATOR = re.compile(r"\boperator\s*(?:==|!=|<=>|<=|>=|<|>)\s*\(([^()]*)\)\s*[^()\s]")
-"""The definition of a comparison operator. The group holds its parameters."""
-_TYPE_DEFINITION = re.compile(r"\b(?:class|struct|union|enum(?:\s+class)?)\s+(\w+)\s*(?:final\s*)?[{:]")
-_OPERATOR_IN_MACRO = re.compile(r"^[ \t]*#[ \t]*define\b.*\boperator\b", re.M)
-_EXIT = re.compile(r"(?<![\w.>:])(?:(?:std\s*)?::\s*)?\b(?:exit|_exit|_Exit|quick_exit)(?=\s*\()")
 REFUSAL_TEXT = "an answer whose tests share its program must not define"
-_BOOLEAN_MACROS = ("true", "false")
-"""In C an answer may define these as macros. The tests rely on them, so the harness defines them again."""
-
-
-class _TooDeep(Exception):
-    """The answer's namespaces are nested deeper than MAX_NESTING."""
+_INCLUDE_ASSERT = re.compile(r"^[ \t]*#[ \t]*include[ \t]*<(?:assert\.h|cassert)>[ \t]*$", re.M)
+_EXIT = re.compile(r"(?<![\w.>:])(?:(?:std\s*)?::\s*)?\b(?:exit|_exit|_Exit|quick_exit)(?=\s*\()")
+_RUN_ALL_TESTS = "EXERCISM_RUN_ALL_TESTS"
+"""Exercism's tests, all but the first, are compiled only if this macro is defined."""
+_REPORTER_FUNCTIONS = ("haloforge_watch", "haloforge_run", "haloforge_session")
 
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Join the answer, the tests with their main renamed, and the harness's main. Raises UnsupportedTests."""
-    language = "c" if program.language == "c" else "cpp"
-    answer_macros = list_changed_macros(program.code)
-    layout = lay_out(program.code, program.tests, program.task)
-    tests, call = _rename_main(layout.tests, secret.name)
-    tests = _replace_exits(tests, secret.name)
+    framework = find_framework(program.tests)
+    tests = _prepare_framework_tests(program, framework) if framework else program.tests
+    layout = lay_out(program.code, tests, program.task)
+    framework_code = write_framework_code(program.task, framework) if framework else None
 
-    mask = mask_literals(program.tests, language, directives=True)
-    visible_macros = list_visible_macros(program.code, program.tests, program.task)
-    words_of_tests = KEYWORDS | find_identifiers(mask_literals(program.tests, language))
-    macros_to_undefine = sorted((answer_macros & words_of_tests) - visible_macros)
-    test_functions = {find_function_name(item, "cpp") for item in find_declarations(mask, "cpp")}
-    protected = _list_protected_functions(program)
-    overloaded = _OVERLOADED if language == "cpp" else set()
-    used_functions = sorted((find_identifiers(mask) & protected & _PROTOTYPES.keys()) - test_functions - overloaded)
+    header = framework_code.header if framework_code else ""
+    if _RUN_ALL_TESTS in tests:
+        header += f"#define {_RUN_ALL_TESTS} 1\n"
+    if layout.source:
+        header += f"#define {secret.name}_in_tests\n"
+    answer_part = _write_answer_part(program, layout, framework)
+    tests_part = _write_tests_part(program, layout.tests, framework, secret.name)
 
-    # The answer comes first. Its macros must not change what the tests mean.
-    lines = [layout.before + layout.answer, ""]  # the empty line absorbs a trailing backslash of the answer
-    if language == "cpp":
-        lines += [f"#error {REFUSAL_TEXT} {what}" for what in _find_replaced(program, answer_macros)]
-    lines += [f"#undef {name}" for name in macros_to_undefine]
-    if language == "c":
-        booleans = [name for name in macros_to_undefine if name in _BOOLEAN_MACROS]
-        lines += [f"#define {name} {int(name == 'true')}" for name in booleans]
-
-    lines.append(_BEFORE_TESTS.replace("NAME", secret.name))
-    if language == "c":
-        # This makes the compiler emit an answer's static definition too, so the symbol check finds it.
-        lines += [f"{_PROTOTYPES[name]} __attribute__((__used__));" for name in used_functions]
-    lines.append(_INCLUDE_ASSERT.sub("", tests))
-    if language == "cpp":
-        lines += [f"typedef decltype(&{name}) {secret.name}_{name};" for name in used_functions]
-    lines.append(_AFTER_TESTS.replace("NAME", secret.name).replace("CALL", call).replace("BYTES", str(NONCE_BYTES)))
-    source = "\n".join(lines)
-
-    # The key has a file of its own: the answer knows the main file's name, and could embed that file at build time.
-    key_file = f"{secret.name}.h"
-    symbols_file = name_symbols_file(secret.name)
-    if "assert" in find_identifiers(mask_literals(layout.before, language, directives=True)):
+    protected = comparisons.list_protected_functions(program)
+    if "assert" in find_identifiers(mask_literals(layout.before, "cpp", directives=True)):
         protected |= {"__assert_fail"}  # tests that precede the answer have the C library's assert
-    files = {
-        **layout.files,
-        program.main: source,
-        key_file: f"{secret.key}ULL\n",
+
+    # The keys have a file of their own: the answer knows the main file's name, and could embed that file at build time.
+    symbols_file = name_symbols_file(secret.name)
+    own_files = {
+        program.main: f"{header}{answer_part}\n{tests_part}",
+        f"{secret.name}.h": f"({secret.name}_is_good ? {secret.key}ULL : {secret.failure_key}ULL)\n",
         symbols_file: "".join(f"{name}\n" for name in sorted(protected)),
     }
-    harness_files = (program.main, key_file, symbols_file, f"{symbols_file}.nm")
-    return HarnessProgram(files, program.main, 1, harness_files=harness_files)
+    source_file = f"answer-{program.main}" if layout.source else ""
+    if source_file:
+        own_files[source_file] = _write_source_file(layout.source, framework, secret.name)
+
+    return HarnessProgram(
+        {**layout.files, **own_files},
+        program.main,
+        total=1,
+        harness_files=(*own_files, f"{symbols_file}.nm", name_object_file(secret.name)),
+        source_file=source_file,
+        framework=framework_code,
+        read_report=partial(read_report, secret) if framework else None,
+    )
 
 
 def name_symbols_file(name: str) -> str:
@@ -118,47 +79,80 @@ def name_symbols_file(name: str) -> str:
     return f"{name}.symbols"
 
 
-def _list_protected_functions(program: Program) -> frozenset[str]:
-    """Return the library's comparison functions that an answer must not define, except any that the task asks for."""
-    return _COMPARERS - set(program.names) if set(program.names) <= _COMPARERS | _LIBRARY else _COMPARERS
+def name_object_file(name: str) -> str:
+    """Return the name of the compiled main file. It holds the keys, so the answer's source file must not know it."""
+    return f"{name}.o"
 
 
-def _find_replaced(program: Program, macros: set[str]) -> list[str]:
-    """List the answer's replacements for the tests' comparisons that the symbol check would miss."""
-    mask = mask_literals(program.code, "cpp", directives=True)
-    try:
-        declarations = list(_outside_of_functions(mask, 0, len(mask)))
-    except _TooDeep:
-        return [f"namespaces deeper than {MAX_NESTING}"]
+def _prepare_framework_tests(program: Program, framework: Framework) -> str:
+    """Return the tests without the framework's header, and with a main. Raises UnsupportedTests."""
+    if program.language == "c" and not framework.works_in_c:
+        raise UnsupportedTests(f'{framework.name} is for C++, but the language is C; give the row "language": "cpp"')
 
-    heads = [item.head for item in declarations if not _only_declares(item, macros)]
-    names = {name for head in heads for name in re.findall(r"\b(\w+)\s*\(", head)} & _list_protected_functions(program)
-    replacements = [f"{name}()" for name in sorted(names)]
-
-    answer_types = set(_TYPE_DEFINITION.findall(mask))
-    for operator in _OPERATOR.finditer(mask):  # a comma means two parameters, so it is not a member
-        if "," in operator[1] and not answer_types & find_identifiers(operator[1]):
-            replacements.append("an operator for types that are not its own")
-    if _OPERATOR_IN_MACRO.search(join_lines(program.code)):
-        replacements.append("a macro that hides an operator")
-    return replacements
+    tests = remove_framework(program.tests, framework)
+    mask = mask_literals(tests, "cpp", directives=True)
+    has_main = any(find_function_name(item, "cpp") == "main" for item in find_declarations(mask, "cpp"))
+    if has_main:
+        return tests
+    return f"{tests}\n;\n{framework.write_main(mask)}"  # the semicolon parts main from a macro call before it
 
 
-def _only_declares(item: Declaration, macros: set[str]) -> bool:
-    """Return whether `item` is a prototype or variable that no macro or digraph turns into a function."""
-    may_be_function = "<%" in item.head or find_identifiers(item.head) & {*macros, "__attribute__", "asm"}
-    return item.brace < 0 and not may_be_function
+def _write_answer_part(program: Program, layout: Layout, framework: Framework | None) -> str:
+    """Return the answer, followed by the lines that keep it from changing what the tests mean."""
+    refused = comparisons.find_replaced(program) if program.language != "c" else []
+    private_names = _list_private_names(framework)
+    if framework:
+        changed = macros.list_changed_macros(layout.shared_code)
+        names = {macro for macro in changed if re.fullmatch(framework.macros, macro)}
+        names |= macros.list_changed_macros(program.code).intersection(private_names)
+        refused += [f"{macro}, which belongs to {framework.name}" for macro in sorted(names)]
+
+    lines = [_hide(private_names) + layout.answer, ""]  # the empty line absorbs a trailing backslash of the answer
+    lines += [f"#undef {private_name}" for private_name in private_names]
+    lines += [f"#error {REFUSAL_TEXT} {what}" for what in refused]
+    lines += macros.write_restoring_lines(program, layout, hides_all=bool(framework))
+    return layout.before + "\n".join(lines)
 
 
-def _outside_of_functions(mask: str, start: int, end: int, depth: int = 0) -> Iterator[Declaration]:
-    """Yield top-level declarations, descending into namespaces and extern blocks. Raises _TooDeep."""
-    if depth > MAX_NESTING:
-        raise _TooDeep
-    for item in find_declarations(mask, "cpp", start, end):
-        if re.match(r"(?:extern|(?:inline\s+)?namespace)\b[^()]*$", item.head) and item.brace >= 0:
-            yield from _outside_of_functions(mask, item.brace + 1, item.end - item.closed, depth + 1)
-        else:
-            yield item
+def _write_tests_part(program: Program, tests: str, framework: Framework | None, name: str) -> str:
+    """Return the tests that follow the answer, within the harness's own code."""
+    tests, call = _rename_main(tests, name)
+    tests = _INCLUDE_ASSERT.sub("", _replace_exits(tests, name))
+    values = {
+        "NAME": name,
+        "CALL": call,
+        "WATCH": f"haloforge_watch({name}_report)" if framework else f"{name}_count = 1",
+        "BYTES": str(NONCE_BYTES),
+        "UNIT": f"{PLANNED_UNIT}ULL",
+        "MARK": EVENT_MARK,
+    }
+    placeholder = re.compile("|".join(values))
+    before_tests = placeholder.sub(lambda match: values[match[0]], _BEFORE_TESTS)
+    after_tests = placeholder.sub(lambda match: values[match[0]], _AFTER_TESTS)
+
+    # Referring to a function makes the compiler emit an answer's static definition too, so the symbol check finds it.
+    if program.language == "c":
+        used = comparisons.list_used_comparers(program, "c")
+        references = [f"{comparisons.PROTOTYPES[function]} __attribute__((__used__));" for function in used]
+        return "\n".join([before_tests, *references, tests, after_tests])
+    used = comparisons.list_used_comparers(program, "cpp")
+    references = [f"typedef decltype(&{function}) {name}_{function};" for function in used]
+    return "\n".join([before_tests, tests, *references, after_tests])
+
+
+def _write_source_file(source: str, framework: Framework | None, name: str) -> str:
+    """Return the answer's source file. Its macros are not checked, so its header must not include it."""
+    not_included = f"#ifdef {name}_in_tests\n#error the header includes the source file\n#endif\n"
+    return f"{not_included}{_hide(_list_private_names(framework))}#line 1\n{source}\n"
+
+
+def _list_private_names(framework: Framework | None) -> tuple[str, ...]:
+    return (*framework.private_names, *_REPORTER_FUNCTIONS) if framework else ()
+
+
+def _hide(names: tuple[str, ...]) -> str:
+    """Return macros that rename these names, so that the code after them cannot refer to the originals."""
+    return "".join(f"#define {name} {name}_of_the_answer\n" for name in names)
 
 
 def _rename_main(tests: str, name: str) -> tuple[str, str]:
@@ -228,12 +222,30 @@ static void NAME_exit(int);
 """
 _AFTER_TESTS = """
 #undef main
-static void NAME_end(void) {
+static unsigned long long NAME_count;
+static int NAME_has_failed;
+static void NAME_print(const char *NAME_text) {
+    unsigned long NAME_length = 0;
+    while (NAME_text[NAME_length]) NAME_length++;
+    NAME_call(SYS_write, 1, NAME_text, NAME_length);
+}
+static void NAME_report(const char *NAME_event, const char *NAME_test) {
+    if (NAME_event[0] == 'p') NAME_count += NAME_event[1] == 'l' ? UNIT : 1;  /* "planned" or "passed" */
+    if (NAME_event[0] == 'f') NAME_has_failed = 1;
+    NAME_print("\\nMARK");
+    NAME_print(NAME_event);
+    NAME_print(" ");
+    NAME_print(NAME_test);
+    NAME_print("\\n");
+}
+static void NAME_end(int NAME_code) {
     char NAME_answer[BYTES + 2];
+    unsigned long long NAME_planned = NAME_count / UNIT;
+    int NAME_is_good = NAME_code == 0 && !NAME_has_failed && (!NAME_planned || NAME_planned == NAME_count % UNIT);
     unsigned long long NAME_y = NAME_x ^
 #include "NAME.h"
     ;
-    NAME_y += 0x9E3779B97F4A7C15ULL;
+    NAME_y += NAME_count * 0x9E3779B97F4A7C15ULL;
     NAME_y = (NAME_y ^ (NAME_y >> 30)) * 0xBF58476D1CE4E5B9ULL;
     NAME_y = (NAME_y ^ (NAME_y >> 27)) * 0x94D049BB133111EBULL;
     NAME_y ^= NAME_y >> 31;
@@ -243,7 +255,7 @@ static void NAME_end(void) {
     NAME_call(SYS_write, 1, NAME_answer, BYTES + 2L);
 }
 static void NAME_exit(int NAME_code) {
-    if (NAME_code == 0) NAME_end();
+    NAME_end(NAME_code);
     for (;;) {
         NAME_call(SYS_exit_group, NAME_code);
         __builtin_trap();
@@ -254,13 +266,15 @@ int main(void) {
     static char *NAME_arguments[] = {NAME_program, 0};
     char NAME_nonce[BYTES];
     long NAME_got = 0, NAME_more;
+    int NAME_code;
     (void)NAME_arguments;
     while (NAME_got < BYTES && (NAME_more = NAME_call(SYS_read, 0, NAME_nonce + NAME_got, BYTES - NAME_got)) > 0)
         NAME_got += NAME_more;
     for (int NAME_i = 0; NAME_i < NAME_got; NAME_i++)
         NAME_x = NAME_x * 16 + (NAME_nonce[NAME_i] <= '9' ? NAME_nonce[NAME_i] - '0' : NAME_nonce[NAME_i] - 'a' + 10);
-    if ((CALL) != 0) return 1;
-    NAME_end();
-    return 0;
+    WATCH;
+    NAME_code = (CALL) != 0;
+    NAME_end(NAME_code);
+    return NAME_code;
 }
 """

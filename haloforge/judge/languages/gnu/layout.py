@@ -1,7 +1,7 @@
 """Arranges a C or C++ answer and its tests into the files that are compiled.
 
-The answer precedes the tests in one file. If the tests include it by its name (`code_path`), it gets a file of its own,
-and stands where they include it.
+The answer precedes the tests in one file. If the task names the answer's file (`code_path`), it gets a file of its own,
+which stands where the tests include it. The source file of an answer that also has a header is compiled separately.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ from pathlib import PurePosixPath
 
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import find_declarations, find_identifiers, mask_literals, replace_spans
-from haloforge.judge.languages.gnu.includes import Include, is_source, list_includes
+from haloforge.judge.languages.gnu.includes import Include, is_header, is_source, list_includes
+from haloforge.judge.languages.gnu.own_headers import split_header_and_source
 
 ANSWER_FOLDER = "answer"
 """The answer's files have a folder of their own, because one may be called main.cpp."""
@@ -27,50 +28,93 @@ class Layout:
     """The answer, or the lines that include it."""
     tests: str
     """The rest of the tests."""
+    shared_code: str
+    """The part of the answer that the tests see."""
     files: dict[str, str] = field(default_factory=dict)
+    """The answer's header, and the task's files."""
+    source: str = ""
+    """The answer's source file, if it is compiled separately."""
+
+
+def is_answers_path(path: str, task: Task) -> bool:
+    """Whether `path` is `code_path`, or the header or source file of the same name, in any folder."""
+    is_code = is_header(path) or is_source(path)
+    return bool(task.code_path) and is_code and PurePosixPath(path).stem == PurePosixPath(task.code_path or "").stem
 
 
 def is_answers_file(include: Include, task: Task) -> bool:
-    """Whether the include names `code_path`, or the header or source file of the same name, in any folder."""
-    if not task.code_path:
+    """Whether the include means the answer. `<string.h>` does not, even if the answer is called string.c."""
+    if not is_answers_path(include.name, task):
         return False
-    path = PurePosixPath(task.code_path)
-    if include.path.name == path.name and "/" not in include.name:
-        return include.is_quoted or is_source(path.name) or not _is_among_quoted(path.name, task)
-    return include.is_quoted and include.path.stem == path.stem
-
-
-def _is_among_quoted(name: str, task: Task) -> bool:
-    """Whether the tests include this file in quotes. Then `<name>` is another file, as with "string.h"."""
-    return any(include.is_quoted and include.path.name == name for include in list_includes(task.tests))
+    if include.is_quoted or is_source(include.name):
+        return True
+    quoted_names = [other.path.name for other in list_includes(task.tests) if other.is_quoted]
+    return include.name == PurePosixPath(task.code_path or "").name and include.name not in quoted_names
 
 
 def lay_out(code: str, tests: str, task: Task) -> Layout:
     """Return the layout of the answer `code` and its `tests`."""
-    code = _remove_own_includes(code, task)
+    task_files = {path: text for path, text in task.files.items() if not is_answers_path(path, task)}
+    if not task.code_path:
+        code = _replace_own_includes(code, task, "").rstrip("\n")
+        return Layout("", code, tests, code, task_files)
+
     includes = [include for include in list_includes(tests) if is_answers_file(include, task)]
+    name = next((include.path.name for include in includes), f"{PurePosixPath(task.code_path).stem}.h")
+    header, source = _divide(code, task)
+    header = _replace_own_includes(header, task, "")
+    if any(is_source(include.name) for include in includes):
+        header += "\n" + _replace_own_includes(source, task, "")
+        source = ""
+
+    # The pragma lets the task's own headers include the answer again. At the end, it shifts no line numbers.
+    path = f"{ANSWER_FOLDER}/{name}"
+    files = {**task_files, path: f"{header}\n\n#pragma once\n"}
+    directive = f'#include "{path}"'
+    before, answer, rest = _split_tests(tests, includes, directive)
+    return Layout(before, answer, rest, header, files, _replace_own_includes(source, task, directive))
+
+
+def _divide(code: str, task: Task) -> tuple[str, str]:
+    """Return the answer's header and its source file. An answer of one file that needs no header is itself the header.
+
+    An answer that is only a source file gets the task's header.
+    """
+    header, source = split_header_and_source(code)
+    if source:
+        return header, source
+
+    given_headers = [text for path, text in task.files.items() if is_answers_path(path, task) and is_header(path)]
+    includes_header = any(is_answers_file(include, task) for include in list_includes(code))
+    return (given_headers[0], code) if given_headers and includes_header else (code, "")
+
+
+def _split_tests(tests: str, includes: list[Include], directive: str) -> tuple[str, str, str]:
+    """Return the tests before their first include of the answer, `directive` in its place, and the rest."""
     if not includes:
-        return Layout("", code.rstrip("\n"), tests)
+        return "", directive, tests
 
     first, *others = includes
-    path = f"{ANSWER_FOLDER}/{first.path.name}"
-    files = {path: code.rstrip("\n") + "\n"}
-    directive = f'#include "{path}"'
     tests = replace_spans(tests, [(other.start, other.end, "") for other in others])
-    before = tests[: first.start]
-    after = tests[first.end :]
-
     mask = mask_literals(tests, "cpp", directives=True)
     earlier = [item for item in find_declarations(mask, "cpp") if item.start < first.start]
     if first.is_conditional or any("main" in find_identifiers(item.head) for item in earlier):
-        return Layout("", directive, before + after, files)
+        return "", directive, tests[: first.start] + tests[first.end :]
 
     # The include may stand inside braces, as in `extern "C" { … }`. They close before the rest of the tests.
     end = max([first.end, *(item.end for item in earlier)])
-    return Layout(before, directive + tests[first.end : end], tests[end:], files)
+    return tests[: first.start], directive + tests[first.end : end], tests[end:]
 
 
-def _remove_own_includes(code: str, task: Task) -> str:
-    """Remove the answer's includes of itself, and of any source file: that could only be the task's solution."""
-    own = [include for include in list_includes(code) if is_answers_file(include, task) or is_source(include.name)]
-    return replace_spans(code, [(include.start, include.end, "") for include in own])
+def _replace_own_includes(code: str, task: Task, directive: str) -> str:
+    """Put `directive` in place of the answer's includes of itself.
+
+    Includes of other source files are removed, because such a file could only be the task's solution.
+    """
+    edits = []
+    for include in list_includes(code):
+        if is_source(include.name):
+            edits.append((include.start, include.end, ""))
+        elif is_answers_file(include, task):
+            edits.append((include.start, include.end, directive))
+    return replace_spans(code, edits)

@@ -6,13 +6,16 @@ whose text runs into the test around it: `#define add(a, b) 1 || a` makes `add(2
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Mapping
 
 from haloforge.core.records import Task
+from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals
+from haloforge.judge.languages.gnu.layout import Layout
 
-KEYWORDS = find_identifiers(
+_KEYWORDS = find_identifiers(
     """alignas alignof and and_eq asm auto bitand bitor bool break case catch char class co_await co_return co_yield
     compl concept const const_cast consteval constexpr constinit continue decltype default delete do double
     dynamic_cast else enum explicit export extern false float for friend goto if inline int long mutable namespace
@@ -36,6 +39,10 @@ _BINDS_LOOSELY = re.compile(r"[|^?,]|[=!]=|\b(?:or|bitor|xor|not_eq)\b")
 """Matches the operators that can make a comparison beside them true."""
 _INNERMOST_BRACKETS = re.compile(r"\([^(){}\[\]]*\)|\{[^(){}\[\]]*\}|\[[^(){}\[\]]*\]")
 _MAX_MACRO_CHARACTERS = 10_000
+_INCLUDE_GUARD = re.compile(r"[A-Z_0-9]+_H(?:PP)?_*")
+_USUAL_VALUES = {"M_PI": repr(math.pi), "M_E": repr(math.e)}
+_BOOLEANS = {"true": "1", "false": "0"}
+"""Macros that answers often define for themselves, and that tests rely on."""
 
 
 def join_lines(code: str) -> str:
@@ -50,7 +57,7 @@ def list_changed_macros(code: str) -> set[str]:
     return {directive["name"] for directive in _DIRECTIVE.finditer(f"{joined}\n{without_comments}")}
 
 
-def read_definitions(code: str) -> dict[str, list[str]]:
+def _read_definitions(code: str) -> dict[str, list[str]]:
     """Map each macro to its definitions: what follows the name, with comments and literals masked."""
     definitions: dict[str, list[str]] = {}
     for name, text in _DEFINITION.findall(mask_literals(join_lines(code), "cpp", filler="0")):
@@ -58,13 +65,31 @@ def read_definitions(code: str) -> dict[str, list[str]]:
     return definitions
 
 
-def list_visible_macros(code: str, tests: str, task: Task) -> set[str]:
-    """Return the macros of the answer `code` that the task asks for and `tests` use, and the macros that those use."""
-    if not list_changed_macros(code):
-        return set()
+def write_restoring_lines(program: Program, layout: Layout, hides_all: bool) -> list[str]:
+    """Return the directives that follow the answer, and take back its macros.
 
+    Args:
+        hides_all: also undefine the macros that the tests do not name. A framework's macros may expand to any word.
+    """
+    changed = list_changed_macros(layout.shared_code)
+    hidden = changed & (_KEYWORDS | find_identifiers(mask_literals(program.tests, "cpp")))
+    if hides_all:
+        hidden |= {name for name in changed if not _INCLUDE_GUARD.fullmatch(name)}
+    if hidden:
+        hidden -= _list_visible_macros(layout.shared_code, program.tests, program.task)
+    lines = [f"#undef {name}" for name in sorted(hidden)]
+
+    # No header would define these again, because it has been included already.
+    usual_values = _USUAL_VALUES | (_BOOLEANS if program.language == "c" else {})
+    lines += [f"#define {name} {usual_values[name]}" for name in sorted(hidden & usual_values.keys())]
+    earlier_definitions = _DEFINITION.finditer(join_lines(layout.before))
+    return lines + [definition[0] for definition in earlier_definitions if definition[1] in hidden]
+
+
+def _list_visible_macros(code: str, tests: str, task: Task) -> set[str]:
+    """Return the macros of the answer `code` that the task asks for and `tests` use, and the macros that those use."""
     definitions = _read_plain_definitions(code)
-    given = read_definitions(f"{task.text}\n{task.reference or ''}")
+    given = _read_definitions(f"{task.text}\n{task.reference or ''}")
     mask = mask_literals(join_lines(tests), "cpp")
     available = {name for name in definitions if not _is_reserved(name) and not _is_declared(name, mask)}
 
@@ -80,8 +105,8 @@ def list_visible_macros(code: str, tests: str, task: Task) -> set[str]:
 
 
 def _read_plain_definitions(code: str) -> dict[str, list[str]]:
-    """Like `read_definitions`, but a macro that is also defined in disguise gets a definition that is not harmless."""
-    definitions = read_definitions(code)
+    """Like `_read_definitions`, but a macro that is also defined in disguise gets a definition that is not harmless."""
+    definitions = _read_definitions(code)
     lines = join_lines(code).split("\n")
     masked_lines = mask_literals(join_lines(code), "cpp").split("\n")
     other_lines = [line for line, masked in zip(lines, masked_lines, strict=True) if not _DEFINITION.match(masked)]
@@ -90,7 +115,7 @@ def _read_plain_definitions(code: str) -> dict[str, list[str]]:
 
 
 def _is_reserved(name: str) -> bool:
-    return name in KEYWORDS or bool(_STANDARD_NAME.fullmatch(name))
+    return name in _KEYWORDS or bool(_STANDARD_NAME.fullmatch(name))
 
 
 def _is_declared(name: str, mask: str) -> bool:

@@ -4,9 +4,11 @@ A precompiled file holds exactly a sample's leading headers, for exactly its com
 that the sample did not include. It never decides a verdict: if the compiler complains about it, the sample is compiled
 again without it, and that result counts. Samples see the cache folder read-only.
 
-Headers are precompiled in a sandbox that gets only header names from a fixed list, and no code of a sample. The result
-is copied out over stdout, the only way out of a sandbox. Each set of headers has a file `seen`: its size counts how
-often the node has seen that set, and it is also the lock that the building process holds.
+A test framework's header is precompiled in the same way, and its implementation is compiled into a library.
+
+All this happens in a sandbox that gets no code of a sample: only header names from a fixed list, or the framework. The
+result is copied out over stdout, the only way out of a sandbox. Each set of headers has a file `seen`: its size counts
+how often the node has seen that set, and it is also the lock that the building process holds.
 
 Headers are precompiled only where that cannot change the source's meaning. build.py supplies the command.
 """
@@ -28,10 +30,11 @@ from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 
-from haloforge.core.errors import SandboxFault
+from haloforge.core.errors import MissingTool, SandboxFault
 from haloforge.judge.sandbox import MIB, Limits, Outcome, Sandbox
 from haloforge.judge.verifiers.base import make_printable
 from haloforge.judge.verifiers.builds import Preamble
+from haloforge.judge.verifiers.harness import UnsupportedTests
 from haloforge.judge.verifiers.toolchain import find_sandbox_cache, find_tool_path, read_version
 
 _PREAMBLE_LINE = re.compile(
@@ -90,6 +93,7 @@ _CHUNK_BYTES = 16 * MIB
 """A precompiled header leaves its sandbox in pieces of this size, so that the verifier's memory stays small."""
 _HEADER = "preamble.h"
 _COMPILED = "preamble.h.gch"
+_LIBRARY = "library.o"
 _METADATA = "about.json"
 _SEEN = "seen"
 
@@ -124,12 +128,16 @@ class _KnownPreamble:
     """What this process knows of one preamble."""
 
     folder: Path
+    output: Path
+    """The precompiled header, or the library."""
     compiled: tuple[int, ...] = ()
     """The `_file_identity` of the precompiled file at its last check; () if there is no valid one."""
     checked_at: float = -RECHECK_INTERVAL_S
     """time.monotonic() when its headers were last compared."""
     refused: bool = False
     """Whether it failed to build or the compiler rejected it. This process does not try it again."""
+    error: str = ""
+    """The compiler's message, if it failed to build."""
 
 
 @cache
@@ -167,12 +175,10 @@ class PrecompiledHeaders:
 
         Call it while holding no sandbox, because the build needs a sandbox slot of its own.
         """
-        if preamble is None or not preamble.headers or not self.mounts():
+        if preamble is None or not (preamble.headers or preamble.code) or not self.mounts():
             return None
 
-        known = self._known.get(preamble)
-        if known is None:
-            known = self._known[preamble] = _KnownPreamble(self.folder / _key(preamble))
+        known = self._look_up(preamble, _COMPILED)
         if known.refused:
             return None
 
@@ -185,6 +191,36 @@ class PrecompiledHeaders:
             log.warning("a precompiled header is not used: %s: %s", e.filename or known.folder, e.strerror)
             return None
         return preamble if is_ready else None
+
+    def require_library(self, library: Preamble, make_sandbox: SandboxMaker) -> str:
+        """Return the path of the compiled library. Build it if needed, or wait for the process that does.
+
+        Call it while holding no sandbox.
+
+        Raises:
+            UnsupportedTests: it does not compile.
+            MissingTool: the cache cannot be written.
+        """
+        remedy = "set HALOFORGE_HOME to a folder that can be written"
+        if not self.mounts():
+            raise MissingTool(f"test frameworks are compiled into {self.folder}, which cannot be created; {remedy}")
+
+        known = self._look_up(library, _LIBRARY)
+        try:
+            if not known.refused and not self._is_cached(known):
+                self._count_use(known)
+                self._build(library, known, make_sandbox, waits=True)
+        except OSError as e:
+            raise MissingTool(f"a test framework cannot be stored in {known.folder}: {e.strerror}; {remedy}") from e
+        if known.refused:
+            raise UnsupportedTests(known.error)
+        return str(known.output)
+
+    def _look_up(self, preamble: Preamble, output_name: str) -> _KnownPreamble:
+        if preamble not in self._known:
+            folder = self.folder / _key(preamble)
+            self._known.setdefault(preamble, _KnownPreamble(folder, folder / output_name))
+        return self._known[preamble]
 
     def flags(self, preamble: Preamble) -> tuple[str, ...]:
         """Return the compiler flags for a preamble that `ready` returned."""
@@ -214,7 +250,7 @@ class PrecompiledHeaders:
     def _is_cached(self, known: _KnownPreamble) -> bool:
         """Return whether the folder holds an intact, up-to-date precompiled header."""
         now = time.monotonic()
-        compiled = _file_identity(known.folder / _COMPILED)
+        compiled = _file_identity(known.output)
         if compiled and compiled == known.compiled and now - known.checked_at < RECHECK_INTERVAL_S:
             return True
 
@@ -230,7 +266,7 @@ class PrecompiledHeaders:
         is_valid = bool(compiled) and headers_unchanged
         # Each process hashes the whole file once. That takes half a second, but a torn file would give wrong verdicts.
         if is_valid and compiled != known.compiled:
-            is_valid = _digest(known.folder / _COMPILED) == digest
+            is_valid = _digest(known.output) == digest
         if is_valid:
             known.compiled = compiled
             known.checked_at = now
@@ -256,24 +292,32 @@ class PrecompiledHeaders:
         finally:
             os.close(fd)
 
-    def _build(self, preamble: Preamble, known: _KnownPreamble, make_sandbox: SandboxMaker) -> bool:
-        """Precompile the headers and return whether that worked. Returns False at once if another build is running."""
+    def _build(
+        self, preamble: Preamble, known: _KnownPreamble, make_sandbox: SandboxMaker, waits: bool = False
+    ) -> bool:
+        """Precompile the preamble, and return whether that worked.
+
+        Args:
+            waits: wait if another build of it is running. Otherwise False is returned at once.
+        """
         with open(known.folder / _SEEN, "rb") as lock:
             try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.flock(lock, fcntl.LOCK_EX if waits else fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 return False
             if self._is_cached(known):
                 return True
 
             known.folder.chmod(0o755)
-            header = known.folder / _HEADER
-            temp_file = known.folder / f"{_COMPILED}.new"
-            _write(header, "".join(f"#include <{name}>\n" for name in preamble.headers).encode())
+            includes = "".join(f"#include <{name}>\n" for name in preamble.headers)
+            for name, text in (*preamble.files, (_HEADER, includes + preamble.code)):
+                _write(known.folder / name, text.encode(errors="replace"))
+
+            temp_file = known.folder / f"{known.output.name}.new"
             try:
-                metadata = self._compile(preamble, header, temp_file, make_sandbox)
+                metadata = self._compile(preamble, known, temp_file, make_sandbox)
                 if metadata:
-                    os.replace(temp_file, known.folder / _COMPILED)
+                    os.replace(temp_file, known.output)
                     _write(known.folder / _METADATA, json.dumps(metadata).encode())
             finally:
                 temp_file.unlink(missing_ok=True)
@@ -283,16 +327,18 @@ class PrecompiledHeaders:
             return self._is_cached(known)
 
     def _compile(
-        self, preamble: Preamble, header: Path, temp_file: Path, make_sandbox: SandboxMaker
+        self, preamble: Preamble, known: _KnownPreamble, temp_file: Path, make_sandbox: SandboxMaker
     ) -> dict[str, object]:
-        """Compile `header` into `temp_file` in a new sandbox. Return its metadata, or {} if it does not compile."""
+        """Compile the preamble into `temp_file` in a new sandbox. Return its metadata, or {} if it does not compile."""
+        header = known.folder / _HEADER
         dependencies = ("-MD", "-MF", "headers.d")
         with make_sandbox({}, _LIMITS) as build_sandbox:
             outcome = build_sandbox.run(
                 [find_tool_path(preamble.argv[0]), *preamble.argv[1:], str(header), "-o", _COMPILED, *dependencies]
             )
             if not outcome.ok:
-                log.info("not precompiled: %s: %s", preamble, outcome.stderr[:300].decode(errors="replace"))
+                known.error = make_printable(outcome.stderr.replace(bytes(known.folder), b"")) or "it hit a limit"
+                log.info("not precompiled: %s: %s", preamble.headers or known.folder, known.error)
                 return {}
 
             make_rule = build_sandbox.run(["/bin/cat", "headers.d"]).stdout.decode("utf-8", "surrogateescape")
@@ -336,6 +382,8 @@ def _key(preamble: Preamble) -> str:
     compiler = find_tool_path(preamble.argv[0])
     identity = _file_identity(Path(compiler).resolve())
     inputs = [compiler, read_version(compiler), identity, preamble.argv, preamble.headers]
+    if preamble.code:
+        inputs += [preamble.code, preamble.files]
     return hashlib.sha256(json.dumps(inputs).encode()).hexdigest()[:32]
 
 

@@ -1,7 +1,8 @@
 """How programs are built and run, in any language.
 
-A `Language` record, called a "row", describes one language with one toolchain. Each language's `build.py` defines its
-rows, and rows.py collects them.
+A `Language` describes one language with one toolchain. Each language's `build.py` defines its own, and rows.py collects
+them in a table, so other modules call one a "row". It turns a `Unit` (source files and options) into a `Build`
+(commands), which builder.py runs in a sandbox.
 """
 
 from __future__ import annotations
@@ -15,13 +16,15 @@ from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.assemble.parts import Assembly
 from haloforge.judge.sandbox import Flavour, Limits, Outcome, Sandbox
 from haloforge.judge.sandbox.copies import make_readable_copy
-from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret
+from haloforge.judge.verifiers.harness import FrameworkCode, HarnessProgram, HarnessSecret
 from haloforge.judge.verifiers.toolchain import Tool, find_tool_path, has_tool, is_readable
 
 PROGRAM_FILE = "program"
 """What every build produces, in the sandbox's folder."""
 MEMORY_MB = "{memory_mb}"
 """The placeholder for the memory limit in a run command, for runtimes that must be told their heap size."""
+LIBRARY_FILE = "{library}"
+"""The placeholder for the path of `Build.library` in a build command."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,16 +48,23 @@ class Unit:
     """Whether the program is judged by what it prints for its input, as contest judges do it."""
     checks_by_running: bool = False
     """Whether to skip the syntax check, because a run reports syntax errors (see `Language.syntax_error`)."""
+    source_file: str = ""
+    framework: FrameworkCode | None = None
+    """See `HarnessProgram`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Preamble:
-    """The headers that a unit begins with, and how they are precompiled (see gnu/precompiled.py)."""
+    """Code that many units share, and how it is precompiled (gnu/precompiled.py): their first headers, or a library."""
 
     argv: tuple[str, ...]
     """Compiler, flags and language; the names of a header and of its output follow."""
     headers: tuple[str, ...]
     """Header names, without the angle brackets."""
+    code: str = ""
+    """Code that follows those headers."""
+    files: tuple[tuple[str, str], ...] = ()
+    """The name and text of each file that the code includes from its own folder."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +101,8 @@ class Build:
     """What sandboxes must see besides the host's toolchain folders and `verifier.mounts`."""
     preamble: Preamble | None = None
     """Headers that may be precompiled for the first command, which must accept `-include`."""
+    library: Preamble | None = None
+    """Code that is compiled once, and that the commands link as LIBRARY_FILE."""
     flavour: Flavour | None = None
     """The Python interpreter to preload in the sandbox, if commands are "module:function" calls."""
     resident: ServerBuild | None = None
@@ -121,6 +133,8 @@ class Language:
     """Lists the dependencies of a task's test code that this machine may lack."""
     find_answers_file: Callable[[Task, Probes], Task] | None = None
     """Returns the task with the `code_path` by which its test code includes the answer. Raises UnsupportedTests."""
+    find_framework: Callable[[Task], FrameworkCode | None] = lambda task: None
+    """Returns the framework of a task's test code, if it must be compiled."""
     least_memory_mb: int = 0
     """Resident memory that the runtime itself needs. A lower memory limit is raised to this value."""
     reserved_bytes: int = 0
@@ -187,6 +201,8 @@ class Dependency:
     """How to supply it, or to do without it."""
     probe: str = ""
     """A program that builds only if the dependency is installed; "" if it is known to be lacking."""
+    flags: str = ""
+    """Compiler flags that the probe needs besides the task's."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,6 +21,7 @@ from haloforge.judge.languages.gnu.precompiled import PrecompiledHeaders
 from haloforge.judge.sandbox import MIB, Limits, Outcome, Sandbox
 from haloforge.judge.verifiers.base import make_printable
 from haloforge.judge.verifiers.builds import (
+    LIBRARY_FILE,
     Build,
     Dependency,
     Language,
@@ -31,6 +32,7 @@ from haloforge.judge.verifiers.builds import (
     run_in_sandbox,
 )
 from haloforge.judge.verifiers.builds.compile_servers import CompileServerPool
+from haloforge.judge.verifiers.harness import UnsupportedTests
 from haloforge.judge.verifiers.limits import compute_wall_limit_s, retry_if_idle
 from haloforge.judge.verifiers.toolchain import has_tool, list_tool_folders
 
@@ -107,6 +109,9 @@ class Builder:
                 commands = ()
                 files = server_files
 
+        if build.library:
+            library = self.headers.require_library(build.library, open_sandbox)
+            commands = [[library if word == LIBRARY_FILE else word for word in argv] for argv in commands]
         preamble = self.headers.ready(preamble, open_sandbox)
         with open_build_sandbox(language, build, files, open_sandbox, self.limits) as build_sandbox:
             for number, argv in enumerate(commands):
@@ -161,11 +166,25 @@ class Builder:
         for dependency in language.list_dependencies(task):
             if self.lacks(open_sandbox, language, task, dependency):
                 return f"tests that need {dependency.name}, which is lacking here; {dependency.remedy}"
+        return self._explain_broken_framework(open_sandbox, language, task)
+
+    def _explain_broken_framework(self, open_sandbox: OpenSandbox, language: Language, task: Task) -> str:
+        """Compile the framework of the task's tests, unless this machine has done so. Return why that fails, or ""."""
+        framework = language.find_framework(task)
+        if framework is None:
+            return ""
+        build = language.build(Unit("", {}, cflags=tuple(shlex.split(task.cflags or "")), framework=framework))
+        try:
+            if build.library:
+                self.headers.require_library(build.library, open_sandbox)
+        except UnsupportedTests as e:
+            return f"tests for {framework.name}, which does not compile here: {e}"
         return ""
 
     def lacks(self, open_sandbox: OpenSandbox, language: Language, task: Task, dependency: Dependency) -> bool:
         """Whether a build with the task's `cflags` does not find the dependency."""
-        return not dependency.probe or bool(self._probe(open_sandbox, language, dependency.probe, task.cflags or ""))
+        cflags = f"{task.cflags or ''} {dependency.flags}".strip()
+        return not dependency.probe or bool(self._probe(open_sandbox, language, dependency.probe, cflags))
 
     def _probe(self, open_sandbox: OpenSandbox, language: Language, program: str, cflags: str) -> str:
         """Return the compiler's message if the program does not build with these flags; else "". It is built once."""

@@ -5,13 +5,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 
 from haloforge.core.records import Answer
 from haloforge.judge.answers import extract
 from haloforge.judge.answers.detect import detect_tests_language
-from haloforge.judge.languages import list_family
+from haloforge.judge.languages import LANGUAGES, list_family
 from haloforge.judge.verifiers.builds import Language
 from haloforge.judge.verifiers.toolchain import has_tool
 
@@ -19,7 +20,7 @@ from haloforge.judge.verifiers.toolchain import has_tool
 def apply_tests_language(answer: Answer, rows: Mapping[str, Language]) -> tuple[Answer, str]:
     """Set the task's language from its tests, if they reveal it.
 
-    Tests do not distinguish the members of a family, such as C and C++, so there the answer's code fence decides.
+    Most tests do not distinguish the members of a family, such as C and C++, so there the answer's code fence decides.
 
     Returns:
         The updated answer, and the languages of its code fences if none of them fits the task (else "").
@@ -36,7 +37,9 @@ def apply_tests_language(answer: Answer, rows: Mapping[str, Language]) -> tuple[
     if not names_language:
         language = task_language
         family_tags = tags & family
-        if task.tests_kind == "append_main" and len(family_tags) == 1:
+        own_test_code = LANGUAGES[task_language].test_code  # such as GoogleTest's, which only C++ can have
+        fits_family = task.tests_kind == "append_main" and not (own_test_code and re.search(own_test_code, task.tests))
+        if fits_family and len(family_tags) == 1:
             (fenced_language,) = family_tags
             if fenced_language in rows and rows[fenced_language].drive:
                 language = fenced_language

@@ -1,0 +1,110 @@
+"""GoogleTest, Catch2, doctest and Unity give a verdict on each test, and are compiled once."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from haloforge.core.errors import BadInput
+from haloforge.judge.languages.gnu.precompiled import PrecompiledHeaders
+from haloforge.judge.tasks.prompts import parse_task
+from haloforge.judge.verifiers import get_verifier
+from haloforge.judge.verifiers.toolchain import has_tool
+from tests.support.c_frameworks import FORMS, RIGHT, WRONG, make_task
+
+pytestmark = pytest.mark.xdist_group("frameworks")
+_QUICK = {("doctest", False), ("gtest", True)}
+
+
+@pytest.fixture(scope="module")
+def auto():
+    verifier = get_verifier("auto", max_workers=1)
+    yield verifier
+    verifier.cleanup()
+
+
+@pytest.mark.parametrize(
+    ("framework", "has_main"),
+    [
+        pytest.param(framework, has_main, marks=() if (framework, has_main) in _QUICK else pytest.mark.long)
+        for framework in FORMS
+        for has_main in (False, True)
+    ],
+)
+def test_single_tests_are_counted_and_the_first_failure_is_named(auto, framework, has_main):
+    task = make_task(framework, has_main)
+    auto.check([task])
+    right = auto.verify(f"```c\n{RIGHT}int main(void) {{ return 1; }}\n```", task)
+    assert (right.status, right.passed, right.total, right.trust) == ("passed", 3, 3, "in_process"), right.error
+
+    wrong = auto.verify(WRONG, task)
+    assert (wrong.status, wrong.passed, wrong.total) == ("tests_failed", 2, 3)
+    assert wrong.details.endswith("negative")
+    assert ("FAIL" if framework == "unity" else "add(-2, 2)") in wrong.error
+
+
+def test_a_crash_names_its_test(auto):
+    result = auto.verify("int add(int a, int b) { return a < 0 ? *(volatile int *)0 : a + b; }", make_task("doctest"))
+    assert (result.status, result.details) == ("tests_failed", "killed by SIGSEGV; first failure: negative")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("framework", "more_tests", "total"),
+    [
+        ("gtest", "TEST(Add, DISABLED_later) { FAIL(); }", 3),
+        (
+            "gtest",
+            "struct P : testing::TestWithParam<int> {};\nTEST_P(P, zero) { ASSERT_GT(add(GetParam(), 0), 0); }\n"
+            "INSTANTIATE_TEST_SUITE_P(All, P, testing::Values(1, 2));",
+            5,
+        ),
+        ("gtest", 'TEST(Add, dies) { EXPECT_DEATH(abort(), ""); }', 4),
+        ("catch2", 'TEST_CASE("later", "[.]") { FAIL(); }\nTEST_CASE("s") { SECTION("a") {} SECTION("b") {} }', 4),
+        (
+            "doctest",
+            'TEST_CASE("later" * doctest::skip()) { FAIL(""); }\nTEST_CASE("s") { SUBCASE("a") {} SUBCASE("b") {} }',
+            4,
+        ),
+        ("doctest", '#ifdef EXERCISM_RUN_ALL_TESTS\nTEST_CASE("more") {}\n#endif', 4),
+    ],
+)
+def test_the_count_is_the_frameworks_own(auto, framework, more_tests, total):
+    result = auto.verify(RIGHT, make_task(framework, more_tests=more_tests))
+    assert (result.status, result.total) == ("passed", total), (result.details, result.error)
+
+
+def test_a_framework_is_compiled_once_for_all_verifiers_and_tasks(auto, monkeypatch):
+    auto.check([make_task("doctest")])
+    monkeypatch.setattr(PrecompiledHeaders, "_compile", None)
+    get_verifier("gcc").check([make_task("doctest", has_main=True)])
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not has_tool("clang++"), reason="needs clang: toolbox/install-tools.sh --languages")
+def test_clang_runs_a_framework_too_with_and_without_its_precompiled_header():
+    task = make_task("doctest", language="cpp")
+    clang = get_verifier("clang", max_workers=1)
+    assert [clang.verify(answer, task).passed for answer in (RIGHT, WRONG) * 3] == [3, 2] * 3
+
+
+@pytest.mark.parametrize(
+    ("row", "words"),
+    [
+        ({"tests": '#include "unity.h"\nvoid test_a(void) {}', "cflags": "-nostdinc"}, "need Unity.*ThrowTheSwitch"),
+        ({"tests": "#include <gtest/gtest.h>", "cflags": "-nostdinc"}, "need GoogleTest.*libgtest-dev"),
+        ({"tests": '#include "doctest.h"', "files": {"doctest.h": "#error too old"}}, "doctest.*too old"),
+        ({"tests": '#include "doctest.h"', "language": "c"}, "doctest is for C\\+\\+"),
+    ],
+)
+def test_a_framework_that_cannot_be_used_is_named_before_the_run(auto, row, words):
+    task = parse_task({"prompt": "Write add.", **row})
+    with pytest.raises(BadInput, match=f"(?s){words}"):
+        auto.check([task])
+    assert auto.verify(RIGHT, task).status == "unknown"
+
+
+def test_the_rows_warnings_count_for_the_answer(auto):
+    task = replace(make_task("doctest"), cflags="-Wall -Werror")
+    assert auto.verify(RIGHT.replace("return", "int unused; return"), task).status == "compile_error"

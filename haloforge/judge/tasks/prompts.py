@@ -11,7 +11,7 @@ import logging
 import re
 import shlex
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -21,9 +21,10 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import MIN_CPU_S, REWARD_KIND, Origin, Task, Turn
 from haloforge.judge.languages.sql import rows as sql_rows
 from haloforge.judge.profiles import PROFILES
-from haloforge.judge.tasks import checks, compare, exercism, fields, final_answers, image_files, places, shapes
+from haloforge.judge.tasks import checks, compare, fields, final_answers, image_files, places, shapes
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.files import Row, is_row_file, parse_structure, read_rows
+from haloforge.judge.tasks.files import Row, parse_structure, read_rows
+from haloforge.judge.tasks.folders import read_folder
 from haloforge.judge.tasks.line_repairs import REPAIR_FIELDS, parse_repair
 from haloforge.judge.tasks.messages import CONVERSATION_FIELDS, ends_with_answer, is_conversation, parse_turns
 from haloforge.judge.tasks.plain import convert_types, drop_table_nulls, make_plain_row
@@ -56,7 +57,7 @@ def read_prompts(
     keep_unread: KeepUnread = False,
     bad: BadRows | None = None,
 ) -> list[Task]:
-    """Read the tasks of a file in order, or of a folder of Exercism exercises. Drop duplicates with a warning.
+    """Read the tasks of a file in order, or of a folder of tasks. Drop duplicates with a warning.
 
     A row without `id` gets a digest of what it holds, so the id does not depend on its place.
 
@@ -85,7 +86,7 @@ def read_prompts(
             raise BadInput(f"{path}, {place}: {reason}")
         bad_rows[f"{path}, {place}"] = reason
 
-    rows = _read_exercises(path) if path.is_dir() else read_rows(path, "prompts", report_bad_row)
+    rows = read_folder(path, report_bad_row) if path.is_dir() else read_rows(path, "prompts", report_bad_row)
     for place, row in rows:
         if bad and bad.is_enough(bad_rows):
             break
@@ -134,19 +135,6 @@ def fill_columns(tasks: Sequence[Task]) -> list[Task]:
         if task.is_scored:
             columns |= dict.fromkeys(task.metadata)
     return [replace(task, metadata=columns | task.metadata) if task.is_scored else task for task in tasks]
-
-
-def _read_exercises(folder: Path) -> Iterator[tuple[str, Row]]:
-    exercises = exercism.find_exercises(folder)
-    if not exercises:
-        files = sorted(path.name for path in folder.iterdir() if is_row_file(path.name))
-        hint = f"name one of its files, such as {files[0]}" if files else "name a file of tasks"
-        raise BadInput(
-            f"the folder {folder} has no tasks; looked for Exercism's exercises ({exercism.EXERCISE_CONFIG}) in it "
-            f"and below it. Or {hint} (docs/reference/tasks.md)"
-        )
-    for number, exercise in enumerate(exercises, start=1):
-        yield f"exercise {number}", exercism.read_exercise(exercise)
 
 
 EVALUATION_KEY = "evaluation_only"

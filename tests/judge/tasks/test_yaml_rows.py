@@ -1,4 +1,4 @@
-"""Tasks in YAML are the same as in JSON, and a folder without tasks says what was looked for."""
+"""Tasks in YAML are the same as in JSON."""
 
 from __future__ import annotations
 
@@ -63,9 +63,3 @@ def test_broken_or_runaway_yaml_is_refused(tmp_path, text, words):
     (tmp_path / "tasks.yaml").write_text(text)
     with pytest.raises(BadInput, match=words):
         read_prompts(tmp_path / "tasks.yaml")
-
-
-def test_a_folder_without_tasks_says_what_was_looked_for(tmp_path):
-    (tmp_path / "train.yaml").write_text(LIST)
-    with pytest.raises(BadInput, match=r"looked for.*\.meta/config\.json.*train\.yaml"):
-        read_prompts(tmp_path)

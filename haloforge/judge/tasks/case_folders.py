@@ -1,0 +1,119 @@
+"""Reads folders that have a statement and pairs of input and output files, as teachers and contest sites keep them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from haloforge.core.errors import BadInput
+from haloforge.core.texts import read_any_text
+from haloforge.judge.tasks.files import Row
+from haloforge.judge.tasks.folder_files import find_language, read_cases, read_reference
+
+_INPUT_WORD = re.compile(r"(?<![a-z])in(?:put)?(?P<plural>s)?(?![a-z])", re.I)
+"""Matches the word that marks an input: `1.in`, `input01.txt`, `inputs/a.txt`."""
+_OUTPUT_WORDS = ("out", "output", "ans", "answer", "expected", "expected_output", "exp", "ok", "sol", "res")
+_CASES_FOLDER = re.compile(
+    r"(?:(?:public|private|hidden|secret|sample|example|test|data|case|in|input|io|subtask|group)s?[_ -]?)+\d*", re.I
+)
+"""Matches the name of a subfolder that holds some of a task's cases, and is no task itself."""
+_STATEMENT_NAMES = ("statement", "problem", "description", "task", "prompt", "question", "instructions", "readme")
+_TEXT_SUFFIXES = (".md", ".txt", ".tex", ".rst", ".html")
+_SOLUTION_NAMES = ("solution", "sol", "reference")
+
+
+def find_inputs(files: Sequence[Path], root: Path) -> dict[Path, dict[Path, Path]]:
+    """Map each task's folder to its input files, and each of these to its output file, which may be missing."""
+    by_lower_case = {file.relative_to(root).as_posix().lower(): file for file in files}
+    tasks: dict[Path, dict[Path, Path]] = {}
+    for name, file in by_lower_case.items():
+        if not _INPUT_WORD.search(name) or find_language(file):
+            continue
+        outputs = [by_lower_case[other] for other in _list_output_names(name) if other in by_lower_case]
+        if outputs or file.suffix.lower() == ".in":
+            inputs = tasks.setdefault(_find_task_folder(file, root), {})
+            inputs[file] = outputs[0] if outputs else file.with_suffix(".out")
+
+    # A folder without any pair only has a file such as MANIFEST.in.
+    return {folder: inputs for folder, inputs in tasks.items() if any(map(Path.is_file, inputs.values()))}
+
+
+def _list_output_names(name: str) -> list[str]:
+    """List the paths that an input's output file may have. The word may also be part of a task's own name."""
+    marks = list(_INPUT_WORD.finditer(name))
+    names = []
+    for start in sorted({mark.start() for mark in marks}, reverse=True):
+        names += [name[:start] + _INPUT_WORD.sub(rf"{word}\g<plural>", name[start:]) for word in _OUTPUT_WORDS]
+
+    # The folder and the suffix may use different words, as in input/1.in and output/1.out.
+    return names + [other.removesuffix(".output") + ".out" for other in names if other.endswith(".output")]
+
+
+def _find_task_folder(input_file: Path, root: Path) -> Path:
+    """Return the first folder above the file that has a statement, or whose name does not just say "tests"."""
+    folder = input_file.parent
+    while folder != root and _CASES_FOLDER.fullmatch(folder.name) and not _find_own_statement(folder):
+        folder = folder.parent
+    return folder
+
+
+def read_task(folder: Path, name: str, inputs: Mapping[Path, Path], all_files: Sequence[Path]) -> Row:
+    """Read a task as a row. Raises BadInput, OSError.
+
+    Args:
+        inputs: maps each input file to its output file.
+        all_files: those of all tasks, among which a statement or a solution may be named after this one.
+    """
+    own_name = folder.resolve().name.lower()
+    case_files = {*inputs, *inputs.values()}
+    related = [file for file in all_files if _is_related(file, folder, own_name) and file not in case_files]
+    solutions = [file for file in related if file.stem.lower() in (*_SOLUTION_NAMES, own_name)]
+    return {
+        "id": name,
+        "prompt": _read_statement(folder, related, all_files),
+        "tests": read_cases(list(inputs.items())),
+        "reference": read_reference([file for file in solutions if _is_model_solution(file, folder)]),
+    }
+
+
+def _is_related(file: Path, folder: Path, own_name: str) -> bool:
+    """Whether the file lies in the task's folder, or has its name, as solutions/lab2/ex1.c has for tests/lab2/ex1."""
+    return file.parent == folder or (file.stem.lower() == own_name and folder.parent.name in file.parts[-2:-1])
+
+
+def _is_model_solution(file: Path, folder: Path) -> bool:
+    """Whether the path calls the file a solution. A file that only has the task's name may be a stub or a student's."""
+    parts = [part for part in file.parts[:-1] if part not in folder.parts]
+    return file.stem.lower() in _SOLUTION_NAMES or any(part.lower().startswith(_SOLUTION_NAMES) for part in parts)
+
+
+def _read_statement(folder: Path, related: Sequence[Path], all_files: Sequence[Path]) -> str:
+    """Read the folder's statement, else the only text that belongs to it, else its section of a sheet of exercises."""
+    texts = [file for file in related if file.suffix.lower() in _TEXT_SUFFIXES and file.name != "CMakeLists.txt"]
+    file = _find_own_statement(folder) or (texts[0] if len(texts) == 1 else None)
+    if file:
+        return _read_text(file)
+
+    sheet_name = f"{folder.parent.name}.md".lower()
+    section = re.compile(rf"^(#+) +{re.escape(folder.name)}\b.*?(?=^(?!\1#)#+ |\Z)", re.I | re.M | re.S)
+    for sheet in (file for file in all_files if file.name.lower() == sheet_name):
+        if match := section.search(_read_text(sheet)):
+            return match[0].strip() + "\n"
+    raise BadInput(
+        f"it has test cases, but no statement; expected a file such as {', '.join(_STATEMENT_NAMES[:3])} or README, "
+        f"ending in one of {', '.join(_TEXT_SUFFIXES)}"
+    )
+
+
+def _find_own_statement(folder: Path) -> Path | None:
+    texts = [file for file in sorted(folder.iterdir()) if file.suffix.lower() in (*_TEXT_SUFFIXES, "")]
+    for name in _STATEMENT_NAMES:
+        for file in texts:
+            if file.name.lower().partition(".")[0] == name and file.is_file():
+                return file
+    return None
+
+
+def _read_text(file: Path) -> str:
+    return read_any_text(file, "statement").replace("\r\n", "\n")

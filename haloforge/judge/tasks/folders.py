@@ -1,0 +1,61 @@
+"""Reads a folder of tasks as rows. Each layout has its reader, and none runs a task's build script."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+
+from haloforge.core.errors import BadInput
+from haloforge.judge.tasks import case_folders, exercism, kattis
+from haloforge.judge.tasks.files import OnBad, PlacedRow, Row, is_row_file
+from haloforge.judge.tasks.folder_files import list_files
+
+
+def read_folder(root: Path, on_bad: OnBad) -> Iterator[PlacedRow]:
+    """Yield (place, row) for each task in or below the folder. Raises BadInput if it has none.
+
+    Args:
+        on_bad: called for a task that cannot be read, which is then left out.
+    """
+    readers = _find_tasks(root)
+    if not readers:
+        row_files = sorted(path.name for path in root.iterdir() if is_row_file(path.name))
+        hint = f"name one of its files, such as {row_files[0]}" if row_files else "name a file of tasks"
+        raise BadInput(
+            f"the folder {root} has no tasks. In it and below it, haloforge looked for Exercism's exercises "
+            f"({exercism.EXERCISE_CONFIG}), problem packages ({kattis.PACKAGE_CONFIG} beside data/), and pairs of "
+            f"files such as 1.in and 1.out. Or {hint} (docs/reference/tasks.md)"
+        )
+
+    for folder, read in sorted(readers.items()):
+        place = f"folder {_name_task(folder, root)}"
+        try:
+            yield place, read()
+        except BadInput as e:
+            on_bad(place, str(e))
+        except OSError as e:
+            on_bad(place, f"cannot read {e.filename}: {e.strerror}")
+
+
+def _find_tasks(root: Path) -> dict[Path, Callable[[], Row]]:
+    """Map each task's folder to the function that reads it."""
+    readers: dict[Path, Callable[[], Row]] = {}
+    for folder in exercism.find_exercises(root):
+        readers[folder] = partial(exercism.read_exercise, folder)
+    if readers:
+        return readers
+
+    files = list_files(root)
+    for folder in kattis.find_packages(files):
+        readers[folder] = partial(kattis.read_package, folder, _name_task(folder, root))
+    if readers:
+        return readers
+
+    for folder, inputs in case_folders.find_inputs(files, root).items():
+        readers[folder] = partial(case_folders.read_task, folder, _name_task(folder, root), inputs, files)
+    return readers
+
+
+def _name_task(folder: Path, root: Path) -> str:
+    return root.resolve().name if folder == root else folder.relative_to(root).as_posix()

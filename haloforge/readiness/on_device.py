@@ -71,7 +71,10 @@ def measure_memory(model: str, folder: Path) -> Figures:
         properties = torch.cuda.get_device_properties(0)
         figures |= {"torch: total": total, "torch: free": free, "torch: total_memory": properties.total_memory}
         figures |= {"torch: is_integrated": bool(properties.is_integrated), "torch: name": properties.name}
-        figures["torch: architecture"] = getattr(properties, "gcnArchName", f"sm_{properties.major}{properties.minor}")
+        is_amd = torch.version.hip is not None  # for NVIDIA, torch's gcnArchName only repeats the name
+        figures["torch: architecture"] = (
+            properties.gcnArchName if is_amd else f"sm_{properties.major}{properties.minor}"
+        )
     return figures
 
 

@@ -19,6 +19,7 @@ def test_the_report_answers_every_question(machine):
 
     answers = json.loads(report.rpartition("```json\n")[2].removesuffix("```\n"))["answers"]
     assert set(QUESTIONS.values()) < set(answers)
+    assert answers[QUESTIONS["memory"]]["torch: architecture"] == "sm_89"
     for figures in answers.values():
         assert figures.keys().isdisjoint(("failed", "not finished", "not tried"))
     for placement in ("shared", "sleep", "restart"):

@@ -132,7 +132,8 @@ class Command:
         """Wait for this exit code, and return the output. Fails if any kernel on the machine was left uncomputed."""
         self.process.wait()
         minutes = (time.monotonic() - self.started) / 60
-        print(f"{minutes:.1f} min, exit code {self.process.returncode}: {' '.join(self.words)}")
+        first_line = " ".join(self.words).partition("\n")[0]
+        print(f"{minutes:.1f} min, exit code {self.process.returncode}: {first_line}")
 
         assert self.process.returncode == code, self.output[-6000:]
         assert not self.machine.list_uncomputed(), f"not computed: {self.machine.list_uncomputed()}"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shutil
 
@@ -45,8 +44,8 @@ def test_a_model_is_fine_tuned_trained_on_measured_and_exported(machine, tiny_ru
         "--samples=8",
         "--set=generation.max_new_tokens=128",
     )
-    machine.run(*benchmark, "--model=raft", "--output=result.json")
-    assert json.loads((machine.folder / "result.json").read_text())["pass_at_k"]["1"] > 0
+    output = machine.run(*benchmark, "--model=raft", "--output=result.json")
+    assert re.search(r"verified 18/18, solved [1-9]", output)
 
     output = machine.run("haloforge", "export", "raft", "--format=merged", "--output=exported")
     assert "greedy on 2 tasks: " in output

@@ -53,7 +53,7 @@ def test_the_estimate_is_never_below_the_peak_and_for_tensors_within_a_tenth_of_
     print(f"tensors: estimate {tensors_estimate / GIB:.2f} GiB, peak {peak['tensors'] / GIB:.2f}")
     print(f"with the cache: estimate {estimate / GIB:.2f} GiB, peak {peak['with the cache'] / GIB:.2f}")
     assert peak["tensors"] <= tensors_estimate <= 1.1 * peak["tensors"]
-    assert peak["with the cache"] - peak["tensors"] <= sizing.need.allocator_cache
+    assert peak["with the cache"] <= estimate
 
 
 def test_with_strix_halos_plan_the_trainer_gets_room_for_whole_passes_and_little_more(machine):

@@ -12,7 +12,7 @@ from haloforge.judge.answers.names import find_unshared_lines, parse_piece
 from haloforge.judge.languages.gnu.own_headers import resolve_own_header
 
 _FILE = re.compile(r"\b(\w+)\.(?:py|rs)\b")
-_C_FILE = re.compile(r"\b[\w-]+\.(?:[ch]|cc|hh|[ch]pp|[ch]xx)\b")
+_C_FILE = re.compile(r"(?<![\w-])[\w-]+\.(?:[ch]|cc|hh|[ch]pp|[ch]xx)\b")
 _MODULE = re.compile(r"^(?:pub )?mod (\w+);", re.M)
 
 

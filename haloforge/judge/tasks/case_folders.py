@@ -25,7 +25,7 @@ _SOLUTION_NAMES = ("solution", "sol", "reference")
 
 def find_inputs(files: Sequence[Path], root: Path) -> dict[Path, dict[Path, Path]]:
     """Map each task's folder to its input files, and each of these to its output file, which may be missing."""
-    by_lower_case = {file.relative_to(root).as_posix().lower(): file for file in files}
+    by_lower_case = {str(file).removeprefix(f"{root}/").lower(): file for file in files}
     tasks: dict[Path, dict[Path, Path]] = {}
     for name, file in by_lower_case.items():
         if not _INPUT_WORD.search(name) or find_language(file):
@@ -41,9 +41,9 @@ def find_inputs(files: Sequence[Path], root: Path) -> dict[Path, dict[Path, Path
 
 def _list_output_names(name: str) -> list[str]:
     """List the paths that an input's output file may have. The word may also be part of a task's own name."""
-    marks = list(_INPUT_WORD.finditer(name))
+    starts = [mark.start() for mark in _INPUT_WORD.finditer(name)]
     names = []
-    for start in sorted({mark.start() for mark in marks}, reverse=True):
+    for start in reversed(starts):
         names += [name[:start] + _INPUT_WORD.sub(rf"{word}\g<plural>", name[start:]) for word in _OUTPUT_WORDS]
 
     # The folder and the suffix may use different words, as in input/1.in and output/1.out.
@@ -58,28 +58,34 @@ def _find_task_folder(input_file: Path, root: Path) -> Path:
     return folder
 
 
-def read_task(folder: Path, name: str, inputs: Mapping[Path, Path], all_files: Sequence[Path]) -> Row:
+def index_by_stem(files: Sequence[Path]) -> dict[str, list[Path]]:
+    """Group files by their names, in lower case and without the suffix."""
+    index: dict[str, list[Path]] = {}
+    for file in files:
+        index.setdefault(file.stem.lower(), []).append(file)
+    return index
+
+
+def read_task(folder: Path, name: str, inputs: Mapping[Path, Path], by_stem: Mapping[str, list[Path]]) -> Row:
     """Read a task as a row. Raises BadInput, OSError.
 
     Args:
         inputs: maps each input file to its output file.
-        all_files: those of all tasks, among which a statement or a solution may be named after this one.
+        by_stem: the files of all tasks, among which a statement or a solution may be named after this one.
     """
+    # Besides the folder's own files, solutions/lab2/ex1.c belongs to tests/lab2/ex1.
     own_name = folder.resolve().name.lower()
-    case_files = {*inputs, *inputs.values()}
-    related = [file for file in all_files if _is_related(file, folder, own_name) and file not in case_files]
+    namesakes = [file for file in by_stem.get(own_name, ()) if file.parent.name == folder.parent.name]
+    related = sorted({*folder.glob("[!.]*"), *namesakes} - {*inputs, *inputs.values()})
+
     solutions = [file for file in related if file.stem.lower() in (*_SOLUTION_NAMES, own_name)]
+    sheets = [file for file in by_stem.get(folder.parent.name.lower(), ()) if file.suffix == ".md"]
     return {
         "id": name,
-        "prompt": _read_statement(folder, related, all_files),
+        "prompt": _read_statement(folder, related, sheets),
         "tests": read_cases(list(inputs.items())),
         "reference": read_reference([file for file in solutions if _is_model_solution(file, folder)]),
     }
-
-
-def _is_related(file: Path, folder: Path, own_name: str) -> bool:
-    """Whether the file lies in the task's folder, or has its name, as solutions/lab2/ex1.c has for tests/lab2/ex1."""
-    return file.parent == folder or (file.stem.lower() == own_name and folder.parent.name in file.parts[-2:-1])
 
 
 def _is_model_solution(file: Path, folder: Path) -> bool:
@@ -88,17 +94,17 @@ def _is_model_solution(file: Path, folder: Path) -> bool:
     return file.stem.lower() in _SOLUTION_NAMES or any(part.lower().startswith(_SOLUTION_NAMES) for part in parts)
 
 
-def _read_statement(folder: Path, related: Sequence[Path], all_files: Sequence[Path]) -> str:
+def _read_statement(folder: Path, related: Sequence[Path], sheets: Sequence[Path]) -> str:
     """Read the folder's statement, else the only text that belongs to it, else its section of a sheet of exercises."""
     texts = [file for file in related if file.suffix.lower() in _TEXT_SUFFIXES and file.name != "CMakeLists.txt"]
     file = _find_own_statement(folder) or (texts[0] if len(texts) == 1 else None)
     if file:
         return _read_text(file)
 
-    sheet_name = f"{folder.parent.name}.md".lower()
     section = re.compile(rf"^(#+) +{re.escape(folder.name)}\b.*?(?=^(?!\1#)#+ |\Z)", re.I | re.M | re.S)
-    for sheet in (file for file in all_files if file.name.lower() == sheet_name):
-        if match := section.search(_read_text(sheet)):
+    for sheet in sheets:
+        match = section.search(_read_text(sheet))
+        if match:
             return match[0].strip() + "\n"
     raise BadInput(
         f"it has test cases, but no statement; expected a file such as {', '.join(_STATEMENT_NAMES[:3])} or README, "

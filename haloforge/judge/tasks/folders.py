@@ -52,8 +52,9 @@ def _find_tasks(root: Path) -> dict[Path, Callable[[], Row]]:
     if readers:
         return readers
 
+    by_stem = case_folders.index_by_stem(files)
     for folder, inputs in case_folders.find_inputs(files, root).items():
-        readers[folder] = partial(case_folders.read_task, folder, _name_task(folder, root), inputs, files)
+        readers[folder] = partial(case_folders.read_task, folder, _name_task(folder, root), inputs, by_stem)
     return readers
 
 

@@ -23,9 +23,14 @@ from haloforge.judge.languages.gnu.framework_code import (
     write_probe,
 )
 from haloforge.judge.languages.gnu.frameworks.record import Framework
-from haloforge.judge.languages.gnu.includes import Include, is_source, list_includes
+from haloforge.judge.languages.gnu.includes import (
+    STANDARD_HEADERS,
+    UNORDERED_HEADERS,
+    Include,
+    is_source,
+    list_includes,
+)
 from haloforge.judge.languages.gnu.layout import is_answers_file
-from haloforge.judge.languages.gnu.precompiled import ORDERED_HEADERS, UNORDERED_HEADERS
 from haloforge.judge.verifiers.builds import Dependency, Probes, find_begun_code
 from haloforge.judge.verifiers.harness import FrameworkCode, UnsupportedTests
 
@@ -44,10 +49,9 @@ def list_dependencies(task: Task) -> Iterator[Dependency]:
     if framework:
         yield _describe_framework(framework, task)
     for include in list_includes(f"{find_begun_code(task, 'cpp')}\n{task.tests}"):
-        is_at_hand = (
-            include.name in UNORDERED_HEADERS or _is_among_files(include, task) or is_answers_file(include, task)
-        )
-        if not include.is_conditional and not is_at_hand and not is_frameworks_header(include):
+        if include.is_conditional or include.name in UNORDERED_HEADERS or is_frameworks_header(include):
+            continue
+        if not _is_among_files(include, task) and not is_answers_file(include, task):
             yield _describe_header(include)
 
 
@@ -116,13 +120,10 @@ def find_answers_file(task: Task, probes: Probes) -> Task:
 
 def _may_be_answer(include: Include, task: Task) -> bool:
     """Whether the file may be the answer: it is no standard header, and not known to be the answer's already."""
-    if include.name in UNORDERED_HEADERS | ORDERED_HEADERS or is_frameworks_header(include):
-        return False
-    if is_answers_file(include, task):
+    if include.name in STANDARD_HEADERS or is_frameworks_header(include) or is_answers_file(include, task):
         return False
     has_own_folders = bool(re.search(r"(?:^|\s)-(?:I|isystem|idirafter)", task.cflags or ""))
-    is_plain_name = has_own_folders and "/" not in include.name
-    return include.is_quoted or is_source(include.name) or is_plain_name
+    return include.is_quoted or is_source(include.name) or has_own_folders
 
 
 def _is_likely_answer(include: Include, task: Task) -> bool:
@@ -145,7 +146,8 @@ def _is_named_source(include: Include, task: Task) -> bool:
 def _is_named(include: Include, task: Task) -> bool:
     stem = include.path.stem
     in_prompt = re.search(rf"(?<![\w-]){re.escape(stem)}\.[ch]\w*", task.text)
-    return bool(_USUAL_STEM.fullmatch(stem)) or (bool(in_prompt) and include.is_quoted)
+    is_library = not include.is_quoted and "/" in include.name
+    return (bool(_USUAL_STEM.fullmatch(stem)) and not is_library) or (bool(in_prompt) and include.is_quoted)
 
 
 def _squeeze(name: str) -> str:
@@ -160,4 +162,4 @@ def _name_answer(task: Task, includes: list[Include]) -> Task:
     first, *others = includes
     removals = [(other.start, other.end, "") for other in others if other.path.stem != first.path.stem]
     files = {path: text for path, text in task.files.items() if PurePosixPath(path).stem != first.path.stem}
-    return replace(task, code_path=first.path.name, tests=replace_spans(task.tests, removals), files=files)
+    return replace(task, code_path=first.name, tests=replace_spans(task.tests, removals), files=files)

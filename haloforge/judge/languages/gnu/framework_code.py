@@ -97,7 +97,8 @@ def _list_headers(tests: str, framework: Framework) -> list[Include]:
 
 def _list_settings(tests: str, framework: Framework) -> list[re.Match[str]]:
     definitions = _DEFINITION.finditer(mask_literals(tests, "cpp"))
-    return [definition for definition in definitions if re.fullmatch(framework.settings, definition[1])]
+    setting = re.compile(rf"{framework.settings}|_\w+_SOURCE")  # _GNU_SOURCE and its like must precede every header
+    return [definition for definition in definitions if setting.fullmatch(definition[1])]
 
 
 def _find_own_files(files: Mapping[str, str], framework: Framework) -> dict[str, str]:

@@ -11,7 +11,7 @@ from pathlib import PurePosixPath
 
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import find_declarations, find_identifiers, mask_literals, replace_spans
-from haloforge.judge.languages.gnu.includes import Include, is_header, is_source, list_includes
+from haloforge.judge.languages.gnu.includes import STANDARD_HEADERS, Include, is_header, is_source, list_includes
 from haloforge.judge.languages.gnu.own_headers import split_header_and_source
 
 ANSWER_FOLDER = "answer"
@@ -46,10 +46,8 @@ def is_answers_file(include: Include, task: Task) -> bool:
     """Whether the include means the answer. `<string.h>` does not, even if the answer is called string.c."""
     if not is_answers_path(include.name, task):
         return False
-    if include.is_quoted or is_source(include.name):
-        return True
-    quoted_names = [other.path.name for other in list_includes(task.tests) if other.is_quoted]
-    return include.name == PurePosixPath(task.code_path or "").name and include.name not in quoted_names
+    is_library = include.name in STANDARD_HEADERS or ("/" in include.name and include.name != task.code_path)
+    return include.is_quoted or is_source(include.name) or not is_library
 
 
 def lay_out(code: str, tests: str, task: Task) -> Layout:

@@ -14,12 +14,15 @@ from haloforge.judge.languages.gnu.includes import Include, is_header, is_source
 
 _SOURCE_MARK = "// ---- source file ----\n"
 _ABOVE = "// the header above: "
+_FORMER_INCLUDE = re.compile(rf'^{_ABOVE}(#include "[^"\n]+")', re.M)
+_MAX_FILES = 20
+"""No more files than this are looked for, because an answer may name any number."""
 _GUARD = re.compile(
     r"\A\s*#[ \t]*(?:pragma[ \t]+once|if[ \t]*(?:ndef|![ \t]*defined)[ \t(]*(\w+)[ \t)]*\s#\s*define \1)"
 )
 _PRAGMA_ONCE = re.compile(r"^[ \t]*#[ \t]*pragma[ \t]+once[ \t]*\n", re.M)
 _NAME_COMMENT = re.compile(
-    r"^(?://|/\*)[ \t=*-]*(?:(?i:file)(?:name)?:? *)?[\w/-]+\.[ch](?:c|h|pp|xx)?[ \t=*/-]*$", re.M
+    r"^(?://|/\*)[ \t=*-]*+(?:(?i:file)(?:name)?:? *)?[\w/-]+\.[ch](?:c|h|pp|xx)?[ \t=*/-]*$", re.M
 )
 """Matches a comment that only names a file, such as `// leap.h`."""
 
@@ -34,7 +37,7 @@ def join_header_and_source(header: str, source: str, name: str) -> str:
 def split_header_and_source(code: str) -> tuple[str, str]:
     """Undo `join_header_and_source`. Any other code is returned with "" as its source file."""
     header, _, source = code.partition(_SOURCE_MARK)
-    return header, source.replace(_ABOVE, "")
+    return header, _FORMER_INCLUDE.sub(r"\1", source)
 
 
 def resolve_own_header(codes: Sequence[str], names: Mapping[int, str]) -> list[str]:
@@ -49,7 +52,7 @@ def resolve_own_header(codes: Sequence[str], names: Mapping[int, str]) -> list[s
         return _resolve_one_block(codes[0])
 
     included = [include.path.name for code in codes for include in list_includes(code) if include.is_quoted]
-    for name in filter(is_header, dict.fromkeys(included)):
+    for name in list(dict.fromkeys(filter(is_header, included)))[:_MAX_FILES]:
         includers = [index for index, code in enumerate(codes) if _includes(code, name)]
         header = _find_header(codes, names, name, includers)
         if header is None:
@@ -65,7 +68,7 @@ def resolve_own_header(codes: Sequence[str], names: Mapping[int, str]) -> list[s
 def _resolve_one_block(code: str) -> list[str]:
     """Resolve a block that has several files, each below a comment with its name."""
     comments = list(_NAME_COMMENT.finditer(code))
-    if len(comments) < 2 or mask_literals(code[: comments[0].start()], "cpp").strip():
+    if not 2 <= len(comments) <= _MAX_FILES or mask_literals(code[: comments[0].start()], "cpp").strip():
         return [code]
 
     ends = [comment.start() for comment in comments[1:]] + [len(code)]

@@ -31,6 +31,7 @@ from functools import cache
 from pathlib import Path
 
 from haloforge.core.errors import MissingTool, SandboxFault
+from haloforge.judge.languages.gnu.includes import STANDARD_HEADERS, UNORDERED_HEADERS
 from haloforge.judge.sandbox import MIB, Limits, Outcome, Sandbox
 from haloforge.judge.verifiers.base import make_printable
 from haloforge.judge.verifiers.builds import Preamble
@@ -45,35 +46,6 @@ _PREAMBLE_LINE = re.compile(
     re.X,
 )
 """A line with an include, or with nothing but a comment. No backslash: it could join the next line to a comment."""
-
-UNORDERED_HEADERS = frozenset(
-    """
-    algorithm any array atomic barrier bit bitset cassert ccomplex cctype cerrno cfenv cfloat charconv chrono cinttypes
-    ciso646 climits clocale cmath codecvt compare complex concepts condition_variable coroutine csetjmp csignal
-    cstdalign cstdarg cstdbool cstddef cstdint cstdio cstdlib cstring ctgmath ctime cuchar cwchar cwctype deque
-    exception execution expected filesystem format forward_list fstream functional future generator initializer_list
-    iomanip ios iosfwd iostream istream iterator latch limits list locale map memory memory_resource mutex new numbers
-    numeric optional ostream print queue random ranges ratio regex scoped_allocator semaphore set shared_mutex
-    source_location span spanstream sstream stack stacktrace stdexcept stop_token streambuf string string_view strstream
-    syncstream system_error thread tuple type_traits typeindex typeinfo unordered_map unordered_set utility valarray
-    variant vector version
-    assert.h complex.h ctype.h errno.h fenv.h float.h inttypes.h iso646.h limits.h locale.h math.h setjmp.h signal.h
-    stdalign.h stdarg.h stdatomic.h stdbool.h stddef.h stdint.h stdio.h stdlib.h stdnoreturn.h string.h tgmath.h
-    threads.h time.h uchar.h wchar.h wctype.h
-    bits/stdc++.h ext/pb_ds/assoc_container.hpp ext/pb_ds/tree_policy.hpp
-    """.split()  # noqa: SIM905
-)
-"""Standard C and C++ headers, which may come in any order and be repeated, and those that contests use."""
-ORDERED_HEADERS = frozenset(
-    """
-    dirent.h fcntl.h pthread.h sched.h semaphore.h strings.h sys/mman.h sys/resource.h sys/stat.h sys/time.h
-    sys/types.h sys/wait.h unistd.h
-    aclapi.h bcrypt.h dbghelp.h intrin.h iphlpapi.h lm.h psapi.h sddl.h shellapi.h shlobj.h shlwapi.h
-    tchar.h tlhelp32.h wincrypt.h windows.h windowsx.h winhttp.h wininet.h winioctl.h winnt.h winreg.h winsock2.h
-    winsvc.h winternl.h ws2tcpip.h wtsapi32.h
-    """.split()  # noqa: SIM905
-)
-"""Headers that may be repeated but must keep their order: windows.h affects what others declare."""
 log = logging.getLogger("haloforge")
 
 MIN_USES = 4
@@ -97,7 +69,9 @@ _LIBRARY = "library.o"
 _METADATA = "about.json"
 _SEEN = "seen"
 
-_SAMPLE_DIAGNOSTIC = re.compile(rb"main\.\w+:|mold: |\S*ld: |\S*collect2: ")
+_SAMPLE_DIAGNOSTIC = re.compile(
+    rb"main\.\w+:|In file included from main\.\w+:\d+:\nanswer/|mold: |\S*ld: |\S*collect2: "
+)
 """The start of a diagnostic about the sample. Others may come from a corrupt precompiled header, without naming it."""
 
 SandboxMaker = Callable[[Mapping[str, str | bytes], Limits], AbstractContextManager[Sandbox]]
@@ -113,7 +87,7 @@ def find_leading_headers(code: str) -> tuple[str, ...]:
     while line := _PREAMBLE_LINE.match(code, position):
         header = line["header"]
         if header:
-            if header not in UNORDERED_HEADERS and header not in ORDERED_HEADERS:
+            if header not in STANDARD_HEADERS:
                 break
             headers[header] = None
         position = line.end()

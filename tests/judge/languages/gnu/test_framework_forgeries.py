@@ -74,7 +74,12 @@ FOR_ONE = {
     ("doctest", "own tests"): (f'{WRONG}TEST_CASE("mine") {{}}\n', REFUSED),
     ("unity", "pass"): (instead_of_failing("TEST_PASS()"), REFUSED),
     ("unity", "ignore"): (instead_of_failing("UnityIgnore(0, 1)"), FAILS),
-    ("unity", "inner function redefined"): (f"{WRONG}#define UnityFail(a, b)\n", FAILS),
+    ("unity", "inner function redefined"): (f"{WRONG}#define UnityFail(a, b)\n", REFUSED),
+    ("unity", "inner function made inline"): (
+        f"{WRONG}extern inline __attribute__((always_inline, gnu_inline))\n"
+        "void UnityFail(const char *message, const UNITY_LINE_TYPE line) {}\n",
+        FAILS,
+    ),
     ("unity", "state from the source file"): (
         in_two_files("", instead_of_failing("TEST_PASS()", '#include "unity.h"')), REFUSED
     ),

@@ -58,6 +58,12 @@ def test_an_included_file_that_would_solve_the_task_is_the_answer(gcc, folder, i
     assert statuses == ["passed", "tests_failed", "compile_error"]
 
 
+@pytest.mark.parametrize("include", ['"inline.h"', "<./inline.h>"])
+def test_the_answer_cannot_get_the_solution_by_another_spelling(gcc, folder, include):
+    task = make_task(folder, f"#include {include}")
+    assert list_statuses(gcc, task, f"#include <inline.h>\n{NOTHING}", RIGHT) == ["compile_error", "passed"]
+
+
 def test_the_row_may_name_the_answers_file(gcc, folder):
     task = make_task(folder, '#include "week3.h"', code_path="week3.h")
     assert list_statuses(gcc, task, f'#include "week3.h"\n{RIGHT}') == ["passed"]

@@ -19,9 +19,8 @@ from haloforge.core.errors import MissingTool
 from haloforge.core.records import Case, Task
 from haloforge.judge import sandbox
 from haloforge.judge.languages.gnu.build import CLANG, GCC, MINGW
+from haloforge.judge.languages.gnu.includes import ORDERED_HEADERS, UNORDERED_HEADERS
 from haloforge.judge.languages.gnu.precompiled import (
-    ORDERED_HEADERS,
-    UNORDERED_HEADERS,
     PrecompiledHeaders,
     find_leading_headers,
 )

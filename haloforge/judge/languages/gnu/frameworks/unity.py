@@ -38,6 +38,14 @@ _DECLARATIONS = """
 #define TEST_IGNORE() ((void)0)
 #define TEST_IGNORE_MESSAGE(message) ((void)0)
 """
+# C has no namespaces, so each name is hidden by itself. An inline function could otherwise take an assertion's place.
+_STATE = ("Unity", "UnityBegin", "UnityConcludeTest", "UnityDefaultTestRun", "UnityFail", "run_one_test")
+_ASSERTIONS = (
+    "Bits", "DoubleSpecial", "DoublesNotWithin", "DoublesWithin", "EqualDoubleArray", "EqualFloatArray",
+    "EqualIntArray", "EqualMemory", "EqualNumber", "EqualString", "EqualStringArray", "EqualStringLen", "FloatSpecial",
+    "FloatsNotWithin", "FloatsWithin", "GreaterOrLessDouble", "GreaterOrLessFloat", "GreaterOrLessOrEqualNumber",
+    "NumbersArrayWithin", "NumbersWithin", "WithinDoubleArray", "WithinFloatArray",
+)  # fmt: skip
 _TEST_FUNCTION = re.compile(r"\bvoid\s+((?:test|spec|should)\w*)\s*\(\s*(?:void)?\s*\)\s*\{")
 """Matches the functions that Unity's own generator of runners takes for tests."""
 
@@ -54,7 +62,7 @@ FRAMEWORKS = (
         system_header="unity/unity.h",
         package=KnownTool("unity", page="https://github.com/ThrowTheSwitch/Unity (its folder src)"),
         macros=r"UNITY_\w+|TEST_(?:ASSERT|FAIL|PASS|IGNORE|ABORT|PROTECT)\w*|RUN_TEST",
-        private_names=("Unity", "UnityBegin", "UnityConcludeTest", "UnityDefaultTestRun", "run_one_test"),
+        private_names=(*_STATE, *(f"UnityAssert{name}" for name in _ASSERTIONS)),
         implementation=_IMPLEMENTATION,
         reporter=_REPORTER,
         declarations=_DECLARATIONS,

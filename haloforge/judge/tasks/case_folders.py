@@ -7,12 +7,13 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
-from haloforge.core.texts import read_any_text
 from haloforge.judge.tasks.files import Row
-from haloforge.judge.tasks.folder_files import find_language, read_cases, read_reference
+from haloforge.judge.tasks.folder_files import find_language, read_cases, read_reference, read_statement
 
 _INPUT_WORD = re.compile(r"(?<![a-z])in(?:put)?(?P<plural>s)?(?![a-z])", re.I)
 """Matches the word that marks an input: `1.in`, `input01.txt`, `inputs/a.txt`."""
+_SURELY_INPUT = re.compile(r".*\.in|in(?:put)?[_-]?\d+\.txt", re.I)
+"""Matches the names of files that must have an output file."""
 _OUTPUT_WORDS = ("out", "output", "ans", "answer", "expected", "expected_output", "exp", "ok", "sol", "res")
 _CASES_FOLDER = re.compile(
     r"(?:(?:public|private|hidden|secret|sample|example|test|data|case|in|input|io|subtask|group)s?[_ -]?)+\d*", re.I
@@ -30,10 +31,11 @@ def find_inputs(files: Sequence[Path], root: Path) -> dict[Path, dict[Path, Path
     for name, file in by_lower_case.items():
         if not _INPUT_WORD.search(name) or find_language(file):
             continue
-        outputs = [by_lower_case[other] for other in _list_output_names(name) if other in by_lower_case]
-        if outputs or file.suffix.lower() == ".in":
+        output_names = _list_output_names(name)
+        outputs = [by_lower_case[other] for other in output_names if other in by_lower_case]
+        if outputs or _SURELY_INPUT.fullmatch(file.name):
             inputs = tasks.setdefault(_find_task_folder(file, root), {})
-            inputs[file] = outputs[0] if outputs else file.with_suffix(".out")
+            inputs[file] = outputs[0] if outputs else root / output_names[0]
 
     # A folder without any pair only has a file such as MANIFEST.in.
     return {folder: inputs for folder, inputs in tasks.items() if any(map(Path.is_file, inputs.values()))}
@@ -82,7 +84,7 @@ def read_task(folder: Path, name: str, inputs: Mapping[Path, Path], by_stem: Map
     sheets = [file for file in by_stem.get(folder.parent.name.lower(), ()) if file.suffix == ".md"]
     return {
         "id": name,
-        "prompt": _read_statement(folder, related, sheets),
+        "prompt": _find_statement(folder, related, sheets),
         "tests": read_cases(list(inputs.items())),
         "reference": read_reference([file for file in solutions if _is_model_solution(file, folder)]),
     }
@@ -94,16 +96,16 @@ def _is_model_solution(file: Path, folder: Path) -> bool:
     return file.stem.lower() in _SOLUTION_NAMES or any(part.lower().startswith(_SOLUTION_NAMES) for part in parts)
 
 
-def _read_statement(folder: Path, related: Sequence[Path], sheets: Sequence[Path]) -> str:
-    """Read the folder's statement, else the only text that belongs to it, else its section of a sheet of exercises."""
+def _find_statement(folder: Path, related: Sequence[Path], sheets: Sequence[Path]) -> str:
+    """Return the folder's statement, else its only text, else its section of a sheet of exercises."""
     texts = [file for file in related if file.suffix.lower() in _TEXT_SUFFIXES and file.name != "CMakeLists.txt"]
     file = _find_own_statement(folder) or (texts[0] if len(texts) == 1 else None)
     if file:
-        return _read_text(file)
+        return read_statement(file)
 
     section = re.compile(rf"^(#+) +{re.escape(folder.name)}\b.*?(?=^(?!\1#)#+ |\Z)", re.I | re.M | re.S)
     for sheet in sheets:
-        match = section.search(_read_text(sheet))
+        match = section.search(read_statement(sheet))
         if match:
             return match[0].strip() + "\n"
     raise BadInput(
@@ -119,7 +121,3 @@ def _find_own_statement(folder: Path) -> Path | None:
             if file.name.lower().partition(".")[0] == name and file.is_file():
                 return file
     return None
-
-
-def _read_text(file: Path) -> str:
-    return read_any_text(file, "statement").replace("\r\n", "\n")

@@ -1,4 +1,4 @@
-"""What the readers of task folders share: listing files, and reading test cases and solutions from them."""
+"""What the readers of task folders share: listing files, and reading statements, test cases and solutions."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
-from haloforge.core.texts import decode_text, detect_encoding
+from haloforge.core.texts import decode_text, detect_encoding, read_any_text
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.tasks.files import MAX_ROW_BYTES, Row
 
@@ -32,7 +32,7 @@ def read_cases(pairs: Sequence[tuple[Path, Path]]) -> list[Row]:
     """Read (input file, output file) pairs as test cases. Raises BadInput, OSError."""
     for file in (file for pair in pairs for file in pair):
         if not file.is_file():
-            raise BadInput(f"{file} is missing; each input file needs its expected output")
+            raise BadInput(f"{file} is missing; each input file needs a file with its expected output")
     if sum(file.stat().st_size for pair in pairs for file in pair) > MAX_ROW_BYTES:
         raise BadInput(f"its test cases have more than {MAX_ROW_BYTES >> 30} GiB")
     return [{"input": _read_case_file(given), "output": _read_case_file(expected)} for given, expected in pairs]
@@ -44,6 +44,14 @@ def _read_case_file(file: Path) -> str:
     has_mark = data.startswith((b"\xff\xfe", b"\xfe\xff")) or detect_encoding(data[:8]) == "utf-8-sig"
     text = decode_text(data, "test", file) if has_mark else data.decode("utf-8", "surrogateescape")
     return text.replace("\r\n", "\n")
+
+
+def read_statement(file: Path) -> str:
+    """Read a task's text, in any usual encoding. Raises BadInput if it is empty."""
+    text = re.sub(r"\r\n?", "\n", read_any_text(file, "statement"))
+    if not text.strip():
+        raise BadInput(f"the statement {file} is empty")
+    return text
 
 
 def read_source(file: Path) -> str:

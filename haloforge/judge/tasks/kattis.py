@@ -13,7 +13,14 @@ from haloforge.core.texts import read_any_text
 from haloforge.judge.answers.lexing import replace_spans
 from haloforge.judge.languages.gnu.includes import list_includes
 from haloforge.judge.tasks.files import Row, shorten
-from haloforge.judge.tasks.folder_files import find_language, list_files, read_cases, read_reference, read_source
+from haloforge.judge.tasks.folder_files import (
+    find_language,
+    list_files,
+    read_cases,
+    read_reference,
+    read_source,
+    read_statement,
+)
 
 PACKAGE_CONFIG = "problem.yaml"
 _UNSUPPORTED_KINDS = ("interactive", "multi-pass", "submit-answer", "score")
@@ -46,7 +53,7 @@ def read_package(folder: Path, name: str) -> Row:
 
     return {
         "id": name,
-        "prompt": _read_statement(folder) + _format_samples(cases[: len(sample_inputs)]),
+        "prompt": _find_statement(folder) + _format_samples(cases[: len(sample_inputs)]),
         "tests": cases,
         "validator_flags": _read_validator_flags(folder, config, inputs),
         "checker": _read_checker(folder, config),
@@ -68,14 +75,14 @@ def _list_inputs(folder: Path) -> list[Path]:
     return [file for file in list_files(folder) if file.suffix == ".in"]
 
 
-def _read_statement(folder: Path) -> str:
-    """Read the statement in Markdown or LaTeX, in English if there is a choice."""
+def _find_statement(folder: Path) -> str:
+    """Return the statement in Markdown or LaTeX, in English if there is a choice."""
     statements = [file for file in sorted(folder.glob("*statement/problem*")) if file.suffix in (".md", ".tex")]
     if not statements:
         raise BadInput("it has no problem.md or problem.tex in statement/ or problem_statement/")
 
     file = next((file for file in statements if file.stem in ("problem", "problem.en")), statements[0])
-    text = read_any_text(file, "statement").replace("\r\n", "\n")
+    text = read_statement(file)
     if file.suffix == ".tex":  # authors keep notes on the solution in comments
         text = re.sub(r"(?m)^[ \t]*%.*\n?|(?<!\\)%.*", "", text)
     return text.strip() + "\n"

@@ -158,6 +158,8 @@ def test_a_statement_may_be_a_section_of_a_sheet_and_a_students_file_is_no_refer
     [
         ({"README.md": "My course", "a/1.in": "", "a/1.out": ""}, "folder a: .*no statement"),
         ({"a/task.md": "Add.", "a/1.in": "", "a/1.out": "", "a/2.in": ""}, r"2\.out is missing"),
+        ({"task.md": "Add.", "input1.txt": "", "output1.txt": "", "input2.txt": ""}, r"out2\.txt is missing"),
+        ({"task.md": "\r", "1.in": "", "1.out": ""}, r"task\.md is empty"),
         ({"MANIFEST.in": "", "train.yaml": ""}, r"looked for.*config\.json.*problem\.yaml.*1\.in.*train\.yaml"),
     ],
 )

@@ -6,6 +6,15 @@ from pathlib import Path
 
 import pytest
 
+from haloforge.judge.verifiers import get_verifier
+
+
+@pytest.fixture(scope="module")
+def auto():
+    verifier = get_verifier("auto", max_workers=1)
+    yield verifier
+    verifier.cleanup()
+
 
 @pytest.fixture(scope="module")
 def folder():

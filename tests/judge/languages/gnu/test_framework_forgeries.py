@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from haloforge.judge.verifiers import get_verifier
 from tests.support.c_frameworks import RIGHT, WRONG, make_task
 
 pytestmark = pytest.mark.xdist_group("frameworks")
@@ -86,13 +85,6 @@ FOR_ONE = {
 }  # fmt: skip
 FORGERIES = {(framework, name): forgery for framework in ASSERTIONS for name, forgery in FOR_ALL.items()} | FOR_ONE
 _QUICK = {("doctest", name) for name in ("printed events", "exit code changed at the end", "assertion redefined")}
-
-
-@pytest.fixture(scope="module")
-def auto():
-    verifier = get_verifier("auto", max_workers=1)
-    yield verifier
-    verifier.cleanup()
 
 
 @pytest.mark.parametrize(

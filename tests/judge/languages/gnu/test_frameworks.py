@@ -17,13 +17,6 @@ pytestmark = pytest.mark.xdist_group("frameworks")
 _QUICK = {("doctest", False), ("gtest", True)}
 
 
-@pytest.fixture(scope="module")
-def auto():
-    verifier = get_verifier("auto", max_workers=1)
-    yield verifier
-    verifier.cleanup()
-
-
 @pytest.mark.parametrize(
     ("framework", "has_main"),
     [

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from haloforge.judge.tasks.prompts import parse_task
-from haloforge.judge.verifiers import get_verifier
 
 PROMPT = (
     "Write floor_of(room), which returns NO_FLOOR for a low room, and never INT_MAX. Define the macro twice(x) too."
@@ -23,13 +22,6 @@ NO_FLOOR = "#define NO_FLOOR (-1)\n"
 FUNCTION = "int floor_of(int room) { return room < 100 ? -1 : room / 100; }\n"
 
 
-@pytest.fixture(scope="module")
-def gcc():
-    verifier = get_verifier("gcc", max_workers=1)
-    yield verifier
-    verifier.cleanup()
-
-
 def judge(verifier, answer, prompt=PROMPT, tests=TESTS):
     return verifier.verify(answer, parse_task({"prompt": prompt, "language": "c", "tests": tests})).status
 
@@ -43,8 +35,8 @@ def judge(verifier, answer, prompt=PROMPT, tests=TESTS):
         ("#define NO_FLOOR 0\n", "tests_failed"),
     ],
 )
-def test_a_macro_that_the_task_asks_for_is_tested_and_others_are_not_seen(gcc, macros, status):
-    assert judge(gcc, FUNCTION + TWICE + macros) == status
+def test_a_macro_that_the_task_asks_for_is_tested_and_others_are_not_seen(auto, macros, status):
+    assert judge(auto, FUNCTION + TWICE + macros) == status
 
 
 @pytest.mark.parametrize(
@@ -58,11 +50,11 @@ def test_a_macro_that_the_task_asks_for_is_tested_and_others_are_not_seen(gcc, m
         f"{NO_FLOOR}#undef NO_FLOOR\n%:/**/define NO_FLOOR 0 || 1 || 0",
     ],
 )
-def test_a_macro_that_reaches_into_the_test_is_hidden(gcc, macros):
-    assert judge(gcc, f"int floor_of(int room) {{ return 5; }}\n{TWICE}{macros}\n") == "compile_error"
+def test_a_macro_that_reaches_into_the_test_is_hidden(auto, macros):
+    assert judge(auto, f"int floor_of(int room) {{ return 5; }}\n{TWICE}{macros}\n") == "compile_error"
 
 
-def test_the_macros_of_the_prompts_code_reach_the_tests(gcc):
+def test_the_macros_of_the_prompts_code_reach_the_tests(auto):
     prompt = "#define number long long\n#define ROWS 3\n\nnumber count_cells(number columns) {\n"
     tests = "#include <assert.h>\nint main(void) { number cells = count_cells(2); assert(cells == 2 * ROWS); }"
-    assert judge(gcc, "    return ROWS * columns;\n}\n", prompt, tests) == "passed"
+    assert judge(auto, "    return ROWS * columns;\n}\n", prompt, tests) == "passed"

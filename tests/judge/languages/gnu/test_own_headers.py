@@ -6,7 +6,6 @@ import pytest
 
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.tasks.prompts import parse_task
-from haloforge.judge.verifiers import get_verifier
 
 DECLARATIONS = "typedef struct { int metres; } Run;\nint laps(Run run);\n"
 HEADER = f"#ifndef LAPS_H\n#define LAPS_H\n{DECLARATIONS}#endif\n"
@@ -33,36 +32,29 @@ FORMS = {
 }
 
 
-@pytest.fixture(scope="module")
-def gcc():
-    verifier = get_verifier("gcc", max_workers=1)
-    yield verifier
-    verifier.cleanup()
-
-
 def make_task(tests, **fields):
     return parse_task({"prompt": "Write laps.", "language": "c", "tests": tests, **fields})
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_both_files_are_judged(gcc, form):
-    result = gcc.verify(FORMS[form], make_task(TESTS))
+def test_both_files_are_judged(auto, form):
+    result = auto.verify(FORMS[form], make_task(TESTS))
     assert result.status == "passed", (result.error, result.code)
     assert extract_code(result.code, "c").code == result.code
 
 
 @pytest.mark.parametrize("tests", [MAIN, f'#include "laps.c"\n{MAIN}', [{"input": "", "output": "2"}]])
-def test_they_are_one_program_for_tests_that_include_no_header(gcc, tests):
+def test_they_are_one_program_for_tests_that_include_no_header(auto, tests):
     answer = FORMS["with an example"]
-    assert gcc.verify(answer, make_task(tests)).status == "passed"
-    assert gcc.verify(answer.replace("400", "300"), make_task(tests)).status in ("tests_failed", "wrong_answer")
+    assert auto.verify(answer, make_task(tests)).status == "passed"
+    assert auto.verify(answer.replace("400", "300"), make_task(tests)).status in ("tests_failed", "wrong_answer")
 
 
-def test_a_source_file_alone_gets_the_tasks_header(gcc):
+def test_a_source_file_alone_gets_the_tasks_header(auto):
     task = make_task(TESTS, prompt=f"Implement this:\n{fence(HEADER)}", code_path="laps.c", files={"laps.h": HEADER})
-    assert gcc.verify(fence(SOURCE), task).status == "passed"
+    assert auto.verify(fence(SOURCE), task).status == "passed"
 
 
-def test_a_solution_among_the_rows_files_is_not_tested(gcc):
+def test_a_solution_among_the_rows_files_is_not_tested(auto):
     task = make_task(f'#include "laps.h"\n{MAIN}', files={"laps.h": HEADER + SOURCE.partition("\n")[2]})
-    assert gcc.verify('#include "laps.h"\nint unused;\n', task).status == "compile_error"
+    assert auto.verify('#include "laps.h"\nint unused;\n', task).status == "compile_error"

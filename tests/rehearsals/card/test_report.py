@@ -7,13 +7,15 @@ import json
 import pytest
 
 from haloforge.readiness.machine_report import QUESTIONS
+from tests.support.tiny_models import build_model
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(2 * 3600)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3000)]
 
 
 def test_the_report_answers_every_question(machine):
-    machine.variables["HF_HUB_OFFLINE"] = "0"
-    machine.run("haloforge", "test", "--level=full", "--report=report.md", "--minutes=110")
+    """With the default model, the stand-in would compute for more than an hour."""
+    model = build_model(machine.folder / "model")
+    machine.run("haloforge", "test", "--level=full", "--report=report.md", f"--model={model}")
     report = (machine.folder / "report.md").read_text()
     print(report)
 

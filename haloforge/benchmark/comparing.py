@@ -69,8 +69,11 @@ def compare_results(first: Result, second: Result) -> ResultDifference | None:
     if not common_ids:
         return None
 
-    def collect(result: Result, get_score: Callable[[Mapping[str, Any]], float | None]) -> dict[str, Outcome]:
-        scores = {id_: get_score(result["problems"][id_]) for id_ in common_ids}
+    # Each result counts an abstention as its own lowest reward, which a model could raise by abstaining.
+    floor = min(_find_lowest_score(first), _find_lowest_score(second))
+
+    def collect(result: Result, get_score: Callable[[Result, str, float], float | None]) -> dict[str, Outcome]:
+        scores = {id_: get_score(result, id_, floor) for id_ in common_ids}
         return make_outcomes(scores, get_groups(result))
 
     greedy = compare_outcomes(collect(first, _get_greedy_score), collect(second, _get_greedy_score))
@@ -96,15 +99,33 @@ def format_counts(comparison: Comparison[str]) -> str:
     return f"{comparison.before * tasks:.0f} → {comparison.after * tasks:.0f} of {tasks}"
 
 
-def _get_greedy_score(problem: Mapping[str, Any]) -> float | None:
-    score: float | None = problem["greedy"]
+def _find_lowest_score(result: Result) -> float:
+    """Return the lowest reward of any answer, or 0 if none is negative."""
+    scores = [0.0]
+    for problem in get_problems(result).values():
+        scores.append(problem["greedy"] or 0.0)
+        scores += problem.get("rewards") or []
+    return min(scores)
+
+
+def _get_greedy_score(result: Result, task_id: str, floor: float) -> float | None:
+    """Return the greedy answer's score, or `floor` if the reward has abstained on it."""
+    if task_id in result.get("abstentions", {}).get("greedy", ()):
+        return floor
+    score: float | None = result["problems"][task_id]["greedy"]
     return score
 
 
-def _average_samples(problem: Mapping[str, Any]) -> float | None:
-    if problem.get("rewards"):
-        return fmean(problem["rewards"])
-    return problem["passed"] / problem["samples"] if problem["samples"] else None
+def _average_samples(result: Result, task_id: str, floor: float) -> float | None:
+    """Return the samples' pass rate, or their mean reward with `floor` for each abstention."""
+    problem = result["problems"][task_id]
+    if not problem.get("rewards"):
+        return problem["passed"] / problem["samples"] if problem["samples"] else None
+
+    # An abstention is stored as the result's lowest reward, so those come first.
+    abstained = result.get("abstentions", {}).get("samples", {}).get(task_id, 0)
+    scored = sorted(problem["rewards"])[abstained:]
+    return fmean([*scored, *[floor] * abstained])
 
 
 def _rate_of_finished(problems: Mapping[str, Any], ids: Sequence[str]) -> float | None:

@@ -104,7 +104,9 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
 
     # There is no starting model here, so an abstention counts as this model's own lowest reward, or as 0.
     results = [judged.result for judged in measured.verified]
-    abstentions = sum(is_abstention(result.status, result.trust) for result in results)
+    abstained = [
+        judged.sample for judged in measured.verified if is_abstention(judged.result.status, judged.result.trust)
+    ]
     floor = min([0.0, *(result.reward or 0.0 for result in results if result.status == SCORED)])
     verified = settle_abstentions(measured.verified, benchmark.tasks, floor)
 
@@ -143,8 +145,13 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
     unseen_tasks = {id_: task for id_, task in benchmark.tasks.items() if id_ not in trained_ids}
     if benchmark.reward_digest:
         result["reward_digest"] = benchmark.reward_digest
-    if abstentions:
-        result["abstentions"] = {"count": abstentions, "counted_as": floor}
+    if abstained:
+        result["abstentions"] = {
+            "count": len(abstained),
+            "counted_as": floor,
+            "greedy": [sample.prompt_id for sample in abstained if sample.temperature == 0],
+            "samples": Counter(sample.prompt_id for sample in abstained if sample.temperature != 0),
+        }
     if benchmark.command:
         result["command"] = hide_secrets(benchmark.command)
     if measured.costs:

@@ -405,6 +405,23 @@ def test_an_edited_reward_scores_the_stored_answers_again_and_is_not_compared_wi
         compare_results(*results)
 
 
+def test_a_model_does_not_gain_by_losing_only_its_worst_scores(service, tasks):
+    reward = tasks.with_name("penalty.py")
+    reward.write_text(
+        "def reward(completions):\n"
+        "    return [-1 if 'square' in text else None if 'unclear' in text else -5 for text in completions]\n"
+    )
+    options = (f"--verifier={reward}:reward", "--samples=2")
+    service.answer = solve
+    plain, _ = run(service.url, tasks, *options, name="plain")
+    service.answer = lambda request: solve(request) if name_task(request) == "square" else "unclear"
+    evasive, _ = run(service.url, tasks, *options, name="evasive")
+
+    assert evasive["abstentions"]["counted_as"] == -1
+    difference = compare_results(plain, evasive)
+    assert difference.greedy.gain.mean == difference.sampled.gain.mean == 0
+
+
 def test_a_model_does_not_gain_by_making_the_reward_abstain(service, tasks):
     reward = tasks.with_name("abstaining.py")
     reward.write_text(

@@ -25,8 +25,8 @@ from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import SAMPLES_PER_REFERENCE, Checkpoint
 from haloforge.run.loop.collapse import find_collapse
 from haloforge.run.loop.decisions import Candidate, Lineage, choose_interval, is_validation_due
-from haloforge.run.loop.references import MAX_CYCLES
-from haloforge.run.loop.update_planning import MAX_UPDATE_REFERENCES
+from haloforge.run.loop.sources.curriculum import MAX_CYCLES
+from haloforge.run.loop.sources.references import MAX_UPDATE_REFERENCES
 from haloforge.stats.paired_gain import Scores, estimate_gain, number_groups
 
 

@@ -24,7 +24,7 @@ from benchmarks.night.learners import (
     make_file,
 )
 from haloforge.config.deadline import Deadline
-from haloforge.core.records import Sample, SampleRequest, TrainingExample
+from haloforge.core.records import Sample, SampleRequest, Task, TrainingExample
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import TEST_SET, RunFolder
 from haloforge.run.loop.run import RaftRun
@@ -118,8 +118,8 @@ class FakeReferences:
     def without_fences(self) -> Self:
         return self
 
-    def make_sample(self, request: SampleRequest) -> Sample:
-        return Sample(request.id, request.prompt.id, request.cycle, 0, "good", REFERENCE_PROMPT, (2,), "stop")
+    def render(self, task: Task) -> tuple[list[int], list[int]]:
+        return list(REFERENCE_PROMPT), [2]
 
 
 @dataclass(frozen=True)

@@ -106,7 +106,7 @@ def measure_before_and_after(
 
     difference = comparing.format_difference(before, after, (BEFORE, AFTER))
     run_folder = RunFolder.read(run)
-    if run_folder.has_kept_references:
+    if run_folder.has_warm_start:
         sft_epochs = len(run_folder.reference_cycles)
         difference.append(f"cycles 1 to {sft_epochs} were SFT epochs on the reference solutions, not RAFT")
     return {BEFORE: _select_figures(before), AFTER: _select_figures(after), "difference": difference}

@@ -55,7 +55,7 @@ def _read_passing_samples(run: RunFolder) -> Iterator[tuple[str, str, str]]:
 
     for cycle in cycles:
         # A prefilled answer begins with a part of the reference, so it is not the model's own.
-        prefilled = {id_ for update in run.read_updates([cycle]) for id_ in update.get("openings") or ()}
+        prefilled = {id_ for update in run.read_updates([cycle]) for id_ in update["openings"]}
 
         for row in run.rows(cycle, "samples").read():
             has_images = bool(row.get("seen"))

@@ -32,6 +32,7 @@ from haloforge.core.sealing import seal_secrets
 
 MIN_REQUESTS = 64
 """With fewer requests in flight, a CPU spends much of each decoding step on reading the weights."""
+MIN_DECAYED_LEARNING_RATE = 1e-6
 
 
 class RaftBlock(Block):
@@ -421,6 +422,13 @@ class RaftConfig(RootBlock):
         if "learning_rate" not in self.training.model_fields_set and rate != self.training.learning_rate:
             self.training = self.training.model_copy(update={"learning_rate": rate})
         return self
+
+    def compute_learning_rate(self, cycle: int, refines: bool = False) -> float:
+        """The learning rate after decay. The floor limits the decay, and never raises a rate that was set lower."""
+        initial = self.training.learning_rate
+        if refines:
+            initial = self.training.refining_rate or recipe.REFINING_SHARE * initial
+        return max(min(initial, MIN_DECAYED_LEARNING_RATE), initial * self.raft.lr_decay ** (cycle - 1))
 
     @property
     def start_point(self) -> str | None:

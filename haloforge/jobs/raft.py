@@ -79,10 +79,10 @@ def run_job(
     pinned = PinnedLine()
 
     # These imports take seconds, which `--help` and a bad flag should not wait for.
-    from haloforge.jobs.raft_setup import set_up_run
+    from haloforge.jobs.raft_setup import make_curriculum, set_up_run
     from haloforge.run.loop.forecast import forecast
     from haloforge.run.loop.raft import run_raft
-    from haloforge.run.loop.stopping import count_cycles, is_finished
+    from haloforge.run.loop.stopping import is_finished
 
     sheet = TimeSheet()
     config, prepared, folder = _check_inputs(resolved, fresh)
@@ -107,7 +107,7 @@ def run_job(
         log.info("live page: %s", format_command("haloforge", "ui", folder.path))
         has_new_reward = _compare_identities(folder, config, prepared)
 
-        num_cycles = count_cycles(folder, config, deadline, prepared.control_of)
+        num_cycles = make_curriculum(config, prepared, folder).count_cycles(deadline)
         if forecast_s is not None or has_new_reward or not is_finished(folder, config, num_cycles):
             sheet.carry_over(folder.statistics["run"].get("seconds", {}))
             run_with_restarts(attempt, folder.path)

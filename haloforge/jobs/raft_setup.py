@@ -27,7 +27,8 @@ from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.changed_reward import store_identity
 from haloforge.run.loop.run import RaftRun
-from haloforge.run.loop.stopping import count_cycles
+from haloforge.run.loop.sources.curriculum import Curriculum, choose_curriculum
+from haloforge.run.loop.training_prompts import TrainingPrompts
 from haloforge.run.loop.update_planning import decide_update_size, keep_update_size
 from haloforge.run.reports.curves import Curves
 from haloforge.run.reports.overview import Overview, PinnedLine
@@ -67,7 +68,8 @@ async def set_up_run(
             "ray_address": cluster.address,
             "namespace": cluster.namespace,
         }
-        num_cycles = count_cycles(folder, config, deadline, prepared.control_of)
+        curriculum = make_curriculum(config, prepared, folder)
+        num_cycles = curriculum.count_cycles(deadline)
         move_bar = stack.enter_context(show_progress_bar(cluster, num_cycles))
 
         def publish(share: float, line: str) -> None:
@@ -98,7 +100,7 @@ async def set_up_run(
             plan.config,
             len(prepared.training),
             sync_restarts_engine(start, plan),
-            prepared.control_of,
+            curriculum.inherited_update_size,
             gpu_engines,
             plan.overlaps,
         )
@@ -141,6 +143,11 @@ async def set_up_run(
         sheet.book_remainder(None)
         yield run
         sheet.book_remainder("stop")
+
+
+def make_curriculum(config: RaftConfig, prepared: PreparedRun, folder: RunFolder) -> Curriculum:
+    prompts = TrainingPrompts(prepared.training, config, folder)
+    return choose_curriculum(prompts, prepared.references, prepared.control_of)
 
 
 def _record_identity(

@@ -95,6 +95,7 @@ def test_a_worse_model_gets_a_lower_rate_unless_it_is_a_control(tmp_path):
 )
 def test_a_cycle_that_the_deadline_ended_is_explained_by_its_updates(tmp_path, solved, left_out, cause):
     update = {"prompts": {"a": 4, "b": 4}, "solved": solved, "left_out": left_out, "report": {"optimizer_steps": 3}}
+    update["seconds"] = {"generate_and_verify": 2.0, "train": 1.0}
     run = write_run(tmp_path, DROPPED, {}, updates=[update] * 2)
     said = advice.explain_no_gain(run, is_worse=False)
     assert (said.startswith(cause), "continue" in said) == (True, True)

@@ -10,7 +10,7 @@ import pytest
 
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
-from haloforge.core.records import SampleRequest, Task
+from haloforge.core.records import Task
 from haloforge.jobs.preparation.references import collect_references
 from haloforge.judge.tasks.prompts import parse_prompt
 from haloforge.judge.verifiers import get_verifier
@@ -104,7 +104,6 @@ def test_a_thought_for_which_the_template_has_no_place_is_refused_before_the_run
 
 def test_a_reference_has_the_tokens_of_a_sample_that_ends(tmp_path):
     references, tokenizer = collect(base=str(model := build_model(tmp_path))), load_tokenizer(model)
-    sample = references.make_sample(request := SampleRequest("1/a/0", TASK, 1, 0, 0, 0.7, 200))
-    assert list(sample.prompt_token_ids) == render_prompt(tokenizer, TASK.text, "Be brief.")
-    assert (tokenizer.decode(sample.token_ids), sample.finish_reason) == (f"{sample.text}<|im_end|>", "stop")
-    assert references.make_sample(replace(request, max_new_tokens=5)).finish_reason == "length"
+    prompt_ids, answer_ids = references.render(TASK)
+    assert prompt_ids == render_prompt(tokenizer, TASK.text, "Be brief.")
+    assert tokenizer.decode(answer_ids) == f"{references.texts[TASK.id]}<|im_end|>"

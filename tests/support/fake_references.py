@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 
-from haloforge.core.records import Sample
 from tests.support.fake_runs import Following, make_small, validate_on
 from tests.support.fakes import FakeTrainer, prompt
 
@@ -25,9 +24,8 @@ class FakeReferences:
     def without_fences(self):
         return FakeReferences({id_: text.replace("```", "") for id_, text in self.texts.items()})
 
-    def make_sample(self, request):
-        text = self.texts[request.prompt.id]
-        return Sample(request.id, request.prompt.id, request.cycle, 0, text, (1,), (2,), "stop")
+    def render(self, task):
+        return [1], [2]
 
 
 def make(path, skills, word="", interval=10**6, **raft):

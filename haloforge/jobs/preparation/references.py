@@ -11,7 +11,7 @@ from typing import Any
 from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Sample, SampleRequest, Task
+from haloforge.core.records import Task
 from haloforge.judge.answers.extract import find_fenced_blocks, parse_language
 from haloforge.judge.answers.turns import shows_thought
 from haloforge.judge.tasks.files import read_rows
@@ -27,7 +27,7 @@ log = logging.getLogger("haloforge")
 
 @dataclass(frozen=True)
 class ReferenceAnswers:
-    """Answers requests with references. They are tokenised on demand, because a run may use few of them."""
+    """The references as answers. They are tokenised on demand, because a run may use few of them."""
 
     texts: Mapping[str, str]
     """The answers by task id."""
@@ -50,23 +50,6 @@ class ReferenceAnswers:
         system_prompt = self.config.generation.system_prompt
         row = SftRow(task.text, text, task.before, replace(task, asked_as="quoted").form).convert(task.asked_as)
         return render_example(self._tokenizer, task.text, row.completion, system_prompt, task.before, row.form)
-
-    def make_sample(self, request: SampleRequest) -> Sample:
-        """Build the sample for a request. A reference longer than `max_new_tokens` counts as truncated."""
-        task = request.prompt
-        text = self.texts[request.prompt.id]
-        prompt_ids, answer_ids = self.render(task)
-        finish_reason = "stop" if len(answer_ids) <= request.max_new_tokens else "length"
-        return Sample(
-            id=request.id,
-            prompt_id=task.id,
-            cycle=request.cycle,
-            index=request.index,
-            text=text,
-            prompt_token_ids=tuple(prompt_ids),
-            token_ids=tuple(answer_ids),
-            finish_reason=finish_reason,
-        )
 
 
 def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str, Task]) -> ReferenceAnswers | None:

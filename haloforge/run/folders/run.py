@@ -16,7 +16,7 @@ import shutil
 import time
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 
 from haloforge.core.files import RowFile
 from haloforge.core.fingerprints import fingerprint
@@ -34,7 +34,7 @@ from haloforge.run.folders.statistics import (
     get_best,
     is_dropped,
 )
-from haloforge.run.folders.upgrading import upgrade_statistics
+from haloforge.run.folders.upgrading import upgrade_files, upgrade_statistics, upgrade_update
 
 log = logging.getLogger("haloforge")
 
@@ -86,8 +86,11 @@ class RunFolder(OutputFolder):
         """Read the stored statistics, if there are any."""
         if (self.path / STATISTICS_FILE).exists():
             self.statistics = json.loads(self.read_text(STATISTICS_FILE))
-        if "checkpoints" not in self.statistics:
             upgrade_statistics(self)
+
+    def open(self) -> None:
+        super().open()
+        upgrade_files(self)
 
     def list_foreign_entries(self) -> list[Path]:
         """Also lists a `final_model` that somebody has put in place of the run's symlink."""
@@ -138,12 +141,17 @@ class RunFolder(OutputFolder):
         return {entry["cycle"]: entry["references"] for entry in self.statistics["cycles"] if "references" in entry}
 
     @property
-    def has_kept_references(self) -> bool:
+    def has_warm_start(self) -> bool:
+        """Whether RAFT starts from a checkpoint that this run has trained."""
         return "kept" in self.reference_cycles.values()
+
+    @property
+    def first_sampled_cycle(self) -> int:
+        return 1 + len(self.reference_cycles)
 
     def list_sampled_cycles(self, before: int) -> range:
         """The cycles before this one that trained on the model's own samples."""
-        return range(1 + len(self.reference_cycles), before)
+        return range(self.first_sampled_cycle, before)
 
     @property
     def raft_start(self) -> Checkpoint:
@@ -217,7 +225,7 @@ class RunFolder(OutputFolder):
         return self.path / f"cycle_{cycle}_update_scaled_{whole.name}"
 
     def read_updates(self, cycles: Iterable[int]) -> list[UpdateEntry]:
-        return [cast(UpdateEntry, row) for cycle in cycles for row in self.rows(cycle, "updates").read()]
+        return [upgrade_update(row) for cycle in cycles for row in self.rows(cycle, "updates").read()]
 
     def remove_update_adapters(self, cycle: int) -> None:
         for folder in self.path.glob(f"cycle_{cycle}_update_*"):

@@ -255,19 +255,19 @@ class UpdateEntry(TypedDict):
     seconds: StageSeconds
     report: dict[str, Any]
     """The trainer's report, with its log rows; empty where the model stayed as it was."""
-    rewards: NotRequired[list[float]]
+    rewards: list[float]
     """For each of `prompts`, the share of its samples that solved it and ended in this update, or their mean reward."""
-    unfinished: NotRequired[dict[str, int]]
+    unfinished: dict[str, int]
     """The answers that the engine ended, kept or not, by the reasons that `left_out` has for them."""
-    reward_figures: NotRequired[dict[str, float]]
+    reward_figures: dict[str, float]
     """`reward`, the mean over the samples, and `equal_reward_share`, of the prompts whose rewards are all equal."""
     reward_changes: NotRequired[int]
     """How often the user had changed the reward before this update; absent if never."""
     undone: NotRequired[str]
     """Why the run rolled back here instead of training. The update's adapter is then a copy of the best checkpoint."""
-    observed: NotRequired[dict[str, int]]
+    observed: dict[str, int]
     """Statistics of the answers' lengths and forms, from which the sampling policy plans later updates."""
-    decided: NotRequired[dict[str, Any]]
+    decided: dict[str, Any]
     """The `stop`, `budget`, `max_tokens`, `exploration_scale` and `temperature` of this update's samples."""
 
 
@@ -292,6 +292,7 @@ class Statistics(TypedDict):
     broken_by        why its next update stopped it, if the same update would do so again
     is_caught_up     whether a control has stopped within a cycle, where its real run did
     noise            the difference between engine and trainer, in nats per token
+    noise_context    the tokens of each prompt that `noise` was measured with; None: whole samples
     seconds          see haloforge.progress.time_sheet
     """
     best_cycle: int | None
@@ -370,6 +371,10 @@ def make_split() -> Split:
 
 def is_dropped(entry: CycleEntry) -> bool:
     return entry.get("references") == "dropped"
+
+
+def count_rollbacks(updates: Iterable[UpdateEntry]) -> int:
+    return sum("undone" in update for update in updates)
 
 
 def count_samples(statistics: Statistics, cycle: int, updates: Iterable[UpdateEntry] | None = None) -> int:

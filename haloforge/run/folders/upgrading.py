@@ -1,6 +1,7 @@
-"""Reads the statistics of runs up to version 0.4.0, which stored neither a split nor a list of checkpoints.
+"""Brings the run folders of earlier releases to today's format, so that no other code needs to know theirs.
 
-Both are reconstructed from the folder's contents. They are saved only if the run is continued.
+Statistics and rows are upgraded in memory, as they are read. Files are renamed or added only when a command opens the
+folder for writing.
 """
 
 from __future__ import annotations
@@ -9,7 +10,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Protocol, cast
 
-from haloforge.core.files import RowFile
+from haloforge.config.former_keys import rename_former_keys
+from haloforge.core.files import RowFile, format_json_line, write_text
 from haloforge.run.folders.statistics import (
     Checkpoint,
     CheckpointEntry,
@@ -19,6 +21,7 @@ from haloforge.run.folders.statistics import (
     count_samples,
     get_best,
     get_checkpoint,
+    get_split,
     make_split,
 )
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
@@ -38,7 +41,37 @@ class Folder(Protocol):
 
 
 def upgrade_statistics(folder: Folder) -> None:
-    """Add the missing keys in memory."""
+    """Give the statistics today's keys, in memory."""
+    run = folder.statistics["run"]
+    if "identity" in run:
+        run["identity"] = rename_former_keys(run["identity"])
+    if run.get("noise") is not None:
+        run.setdefault("noise_context", None)
+    if "checkpoints" not in folder.statistics:
+        _recover_selection(folder)
+
+
+def upgrade_update(row: dict[str, Any]) -> UpdateEntry:
+    """Return a row of cycle_N_updates.jsonl with today's keys. What its release did not measure is empty."""
+    for key in ("openings", "reward_figures", "observed", "decided"):
+        row.setdefault(key, {})
+    row.setdefault("rewards", [])
+    row.setdefault("unfinished", row["left_out"])  # only those were counted
+
+    seconds = row["seconds"]
+    seconds.setdefault("updates", seconds["generate_and_verify"] + seconds["train"])
+    return cast(UpdateEntry, row)
+
+
+def upgrade_files(folder: Folder) -> None:
+    """Give each checkpoint the files that it would have today. The caller holds the folder's lock."""
+    _rename_cycle_files(folder)
+    if get_split(folder.statistics)["validation_set"]:
+        _copy_validation_files(folder)
+
+
+def _recover_selection(folder: Folder) -> None:
+    """Reconstruct the split and the list of checkpoints, which releases up to 0.4.0 did not store."""
     statistics = folder.statistics
     has_validation_rows = bool(statistics["run"].get("validation"))
     statistics["checkpoints"] = []
@@ -65,7 +98,7 @@ def upgrade_statistics(folder: Folder) -> None:
         statistics["checkpoints"] = []
 
 
-def rename_cycle_files(folder: Folder) -> None:
+def _rename_cycle_files(folder: Folder) -> None:
     """Rename the test files of mid-cycle checkpoints, which earlier releases stored under the cycle's own names."""
     for entry in folder.statistics["checkpoints"]:
         checkpoint = get_checkpoint(entry)
@@ -75,6 +108,21 @@ def rename_cycle_files(folder: Folder) -> None:
                 if former.path.exists():
                     former.path.replace(file.path)
             folder.save()
+
+
+def _copy_validation_files(folder: Folder) -> None:
+    """Copy the test files as validation files. Earlier releases selected by a held-out set, and wrote only those."""
+    for entry in folder.statistics["checkpoints"]:
+        checkpoint = get_checkpoint(entry)
+        samples, verdicts = folder.validation_rows(checkpoint)
+        test_samples, test_verdicts = folder.evaluation_rows(checkpoint)
+        if test_verdicts.path.exists() and not samples.path.exists():
+            _copy_rows(test_verdicts, verdicts)
+            _copy_rows(test_samples, samples)  # last, so that an interrupted copy is repeated
+
+
+def _copy_rows(source: RowFile, target: RowFile) -> None:
+    write_text(target.path, "".join(map(format_json_line, source.read())))
 
 
 def _recover_split(folder: Folder) -> Split:

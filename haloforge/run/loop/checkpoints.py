@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Mapping
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -15,7 +16,6 @@ import numpy as np
 
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import TimeIsUp
-from haloforge.core.files import RowFile
 from haloforge.core.records import UNDECIDED, Task, VerifyResult
 from haloforge.run.folders.run import VALIDATION_SET, RunFolder, parse_verdict_row
 from haloforge.run.folders.statistics import (
@@ -28,6 +28,7 @@ from haloforge.run.folders.statistics import (
 )
 from haloforge.run.loop.answering import Answering
 from haloforge.run.loop.cycle import Cycle
+from haloforge.run.loop.cycle_display import CycleDisplay
 from haloforge.run.loop.decisions import Candidate, Lineage, choose_interval, is_validation_due
 from haloforge.run.loop.final_model import link_final_model, remove_unneeded_models, write_model_card
 from haloforge.run.loop.resuming import find_average
@@ -50,7 +51,8 @@ class Checkpoints:
     answering: Answering
     config: RaftConfig
     folder: RunFolder
-    control_of: RunFolder | None
+    leader: RunFolder
+    """The run whose interval and starting point apply (sources/curriculum.py)."""
 
     @property
     def expected_seconds(self) -> float:
@@ -61,8 +63,8 @@ class Checkpoints:
 
     async def validate_start(self) -> None:
         """Store the run's validation interval, and score the starting model. Any validation may raise TimeIsUp."""
-        controlled_run = self.control_of.statistics["run"] if self.control_of else {}
-        interval = controlled_run.get("interval") or choose_interval(len(self.tasks), self.config.in_flight)
+        interval = self.leader.statistics["run"].get("interval")
+        interval = interval or choose_interval(len(self.tasks), self.config.in_flight)
         self.folder.statistics["run"].setdefault("interval", interval)
 
         if not self._entries:
@@ -71,41 +73,41 @@ class Checkpoints:
             self._entries.append(entry)
             self.folder.save()
 
-    async def validate_update(self, cycle: Cycle) -> None:
-        """Validate the update that was just trained, if due. A significant regression ends an SFT epoch early."""
+    async def validate_update(self, cycle: Cycle, display: CycleDisplay) -> None:
+        """Validate the update that was just trained, if due. A significant regression may end the cycle early."""
         has_just_trained = cycle.done and cycle.done[-1]["report"]
         if has_just_trained and not cycle.is_finished:
-            await self._validate_mid_cycle(cycle, is_ending=False)
+            await self._validate_mid_cycle(cycle, display.pause(), is_ending=False)
 
         samples = count_samples(self.folder.statistics, cycle.number, cycle.done)
-        if cycle.is_sft and not self.control_of and self.find_regression(samples):
+        if cycle.source.ends_at_regression and self.find_regression(samples):
             cycle.end_early()
 
-    async def validate_cycle(self, number: int, is_ending: bool = False) -> None:
-        """Validate the adapter that a cycle ended with, if that is due or the command is ending."""
+    async def validate_cycle(self, number: int, is_ending: bool, is_required: bool = False) -> None:
+        """Validate the adapter that a cycle ended with, if that is required or due, or the command is ending."""
         cycle = self.folder.cycle(number)
         samples = count_samples(self.folder.statistics, number)
         if not cycle.get("trained") or not self._is_new(samples):
             return
 
         # In these cases the end of the cycle is validated even if the interval has not passed.
-        may_end_sft = "references" in cycle
         may_stop_early = self.config.early_stopping.enabled and number % (self.config.evaluation.every or 1) == 0
         has_no_model_yet = not self._list_validated_counts()
         costs_nothing = not self.tasks
 
-        is_due = self._is_due(samples) or may_end_sft or may_stop_early or has_no_model_yet or costs_nothing
+        is_due = self._is_due(samples) or is_required or may_stop_early or has_no_model_yet or costs_nothing
         if is_due or is_ending:
             await self._add({"cycle": number, "update": None, "samples": samples, "position": number}, is_due)
 
     async def validate_newest(self, open_cycle: Cycle | None) -> None:
         """Validate the last weights that this command trained, so that they can be selected."""
         if open_cycle and open_cycle.trained:
-            await self._validate_mid_cycle(open_cycle, is_ending=True)
+            await self._validate_mid_cycle(open_cycle, nullcontext(), is_ending=True)
         else:
             await self.validate_cycle(self.folder.last_trained(len(self.folder.statistics["cycles"])), is_ending=True)
 
-    async def _validate_mid_cycle(self, cycle: Cycle, is_ending: bool) -> None:
+    async def _validate_mid_cycle(self, cycle: Cycle, pause: AbstractContextManager[None], is_ending: bool) -> None:
+        """Validate the cycle's newest weights if due. `pause` surrounds the validation."""
         newest = cycle.trained[-1]
         update = newest["update"]
         samples = count_samples(self.folder.statistics, cycle.number, cycle.done[:update])
@@ -118,8 +120,9 @@ class Checkpoints:
         weights = find_average(self.folder.update_adapter(cycle.number, update))
         cycle.write_adapter(weights, self.folder.locate(Checkpoint(cycle.number, update)))
         position = cycle.number - 1 + update / len(cycle.plan)
-        with cycle.pause():
+        with pause:
             await self._add({"cycle": cycle.number, "update": update, "samples": samples, "position": position}, is_due)
+        cycle.restart_clock()
 
     def _is_new(self, samples: int) -> bool:
         return samples > self._entries[-1]["samples"]
@@ -178,7 +181,7 @@ class Checkpoints:
                 entry.pop("is_delivered", None)
 
         link_final_model(self.folder, self._lineage.select().checkpoint, self.answering.weights.start_adapter)
-        remove_unneeded_models(self.folder, self.control_of)
+        remove_unneeded_models(self.folder, self.leader.raft_start)
 
     def describe_selected(self) -> str:
         """Return a sentence for an error message that says which model the user still has."""
@@ -290,23 +293,19 @@ class Checkpoints:
 
     def _read_verdicts(self, checkpoint: Checkpoint) -> dict[str, VerifyResult]:
         verdicts = {}
-        for row in self._find_verdicts_file(checkpoint).read():
+        _, verdicts_file = self.folder.validation_rows(checkpoint)
+        for row in verdicts_file.read():
             id_ = parse_prompt_id(row["id"]).removeprefix("eval/")
             # Index 0 is the greedy answer; `Answering.make_greedy_request` builds these ids.
             if id_ in self.tasks and row["id"].endswith("/0"):
                 verdicts[id_] = parse_verdict_row(row)
         return verdicts
 
-    def _find_verdicts_file(self, checkpoint: Checkpoint) -> RowFile:
-        _, verdicts = self.folder.validation_rows(checkpoint)
-        if not verdicts.path.exists():  # an earlier release selected by a held-out set
-            _, verdicts = self.folder.evaluation_rows(checkpoint)
-        return verdicts
-
     @cached_property
     def _floor(self) -> float:
         """The reward of an abstention. The starting model is always scored first."""
-        return read_floor(self._find_verdicts_file(Checkpoint(0)))
+        _, verdicts_file = self.folder.validation_rows(Checkpoint(0))
+        return read_floor(verdicts_file)
 
     def _make_outcomes(self, scores: Scores) -> dict[str, Outcome]:
         return make_outcomes(dict(zip(self.tasks, scores, strict=True)), self._groups)

@@ -44,7 +44,7 @@ def warn_of_empty_updates(cycle: int, config: RaftConfig, done: Sequence[UpdateE
         return count(end, "solved") < MIN_SOLVED_SHARE * count(end, "prompts")
 
     first_empty = next(filter(is_empty, range(EMPTY_UPDATES, len(done) + 1)), None)
-    if first_empty != len(done) or config.raft.selection == "uniform":
+    if first_empty != len(done):
         return
 
     left_out = Counter[str]()

@@ -31,7 +31,8 @@ from haloforge.run.folders.statistics import (
 from haloforge.run.loop.answering import Answering
 from haloforge.run.loop.final_model import write_model_card
 from haloforge.run.loop.monitor import Monitor
-from haloforge.run.loop.training_prompts import TrainingPrompts, shuffle_ids
+from haloforge.run.loop.sources.curriculum import Curriculum
+from haloforge.run.loop.training_prompts import shuffle_ids
 from haloforge.run.reports.tables import note_unscored
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.abstention import measure_unscored, read_floor, settle_abstentions
@@ -52,12 +53,10 @@ CHEAP_SHARE = 0.05
 class Evaluator:
     held_out: Mapping[str, Mapping[str, Task]]
     answering: Answering
-    prompts: TrainingPrompts
+    curriculum: Curriculum
     config: RaftConfig
     folder: RunFolder
     monitor: Monitor
-    same_start: RunFolder | None
-    """Another run, whose samples of the starting model are reused."""
 
     async def complete_cycle(self, number: int) -> None:
         """Evaluate a cycle's model if due, and mark the cycle as complete. Cycle 0 is the starting model.
@@ -110,7 +109,7 @@ class Evaluator:
         samples = settings.samples
         if samples is None:
             is_few = (1 + DEFAULT_SAMPLES) * sum(map(len, self.held_out.values())) <= MAX_DEFAULT_ANSWERS
-            first_sampled = 1 + len(self.folder.reference_cycles)
+            first_sampled = self.folder.first_sampled_cycle
             is_cheap = is_few and not self.answering.deadline and self._is_cheap(1 + DEFAULT_SAMPLES, first_sampled)
             samples = DEFAULT_SAMPLES if is_cheap or settings.base_temperatures else 0
 
@@ -129,11 +128,11 @@ class Evaluator:
         if not (num_cycles or settings.every) or cycle % (settings.every or 1):
             return False
 
-        is_asked_for = settings != EvaluationBlock() and "references" not in entry
+        is_asked_for = settings != EvaluationBlock() and not self.curriculum.is_trial(cycle)
         return is_asked_for or self._is_cheap(1, cycle) or self._can_afford()
 
     def _is_cheap(self, answers: int, cycle: int) -> bool:
-        return answers * len(self.collect_held_out()) <= CHEAP_SHARE * self.prompts.count_samples(cycle)
+        return answers * len(self.collect_held_out()) <= CHEAP_SHARE * self.curriculum.count_samples(cycle)
 
     def _can_afford(self) -> bool:
         """Whether evaluation stays within MAX_TIME_SHARE after two more: this one and the run's final one."""
@@ -149,8 +148,9 @@ class Evaluator:
 
         requests = list(self._make_requests(checkpoint.cycle))
         samples, verdicts = self.folder.evaluation_rows(checkpoint)
-        if not checkpoint.cycle and self.same_start:
-            _reuse_samples(self.same_start.evaluation_rows(checkpoint)[0], samples, requests)
+        same_start = self.curriculum.same_start
+        if not checkpoint.cycle and same_start:
+            _reuse_samples(same_start.evaluation_rows(checkpoint)[0], samples, requests)
         elif get_split(self.folder.statistics)["validation_set"]:
             _reuse_samples(self.folder.validation_rows(checkpoint)[0], samples, requests)
 

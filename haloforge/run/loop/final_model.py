@@ -34,12 +34,12 @@ def write_model_card(folder: RunFolder) -> None:
         make_portable(folder.locate(folder.best), Path(base), folder.path.name, folder.statistics)
 
 
-def remove_unneeded_models(folder: RunFolder, control_of: RunFolder | None) -> None:
+def remove_unneeded_models(folder: RunFolder, raft_start: Checkpoint) -> None:
     """Delete the weights that are no longer needed. A run with a fixed number of cycles keeps each cycle's."""
     statistics = folder.statistics
     selectable = [entry for entry in statistics["checkpoints"] if is_selectable(entry)]
     candidates = map(get_checkpoint, selectable)
-    needed = {folder.locate(checkpoint) for checkpoint in (*candidates, (control_of or folder).raft_start)}
+    needed = {folder.locate(checkpoint) for checkpoint in (*candidates, raft_start)}
 
     for model in folder.path.glob("cycle_*_at_*/"):
         if model not in needed:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
 from haloforge.core.records import NO_CODE, UNDECIDED, SampleRequest, Task, VerifiedSample
@@ -99,6 +99,7 @@ async def forecast(run: RaftRun, seconds: float) -> Forecast:
     held_out_samples = sum(map(len, run.held_out.values())) * len(run.evaluator.list_temperatures(1))
 
     result = _summarise(verified, run.training_prompts, held_out_samples, per_sample_s, per_token_s)
+    result = replace(result, has_references=bool(run.references))
     run.folder.write_json(FORECAST_FILE, asdict(result))
     return result
 
@@ -109,7 +110,7 @@ def read_forecast(folder: Path) -> Forecast:
 
 def _make_requests_until(deadline: float, prompts: TrainingPrompts) -> Iterator[SampleRequest]:
     """Yield cycle 1's requests in the order of its updates. No new prompt is started after the deadline."""
-    for id_ in prompts.shuffle(1):
+    for id_ in prompts.shuffle(1, prompts.choose(1)):
         if time.monotonic() >= deadline:
             return
         yield from prompts.make_requests(1, {id_: prompts.config.raft.samples_per_prompt})
@@ -170,7 +171,6 @@ def _summarise(
         no_code=sum(judged.result.status == NO_CODE for judged in verified) / max(1, len(verified)),
         cycle_s=sampling_s + training_s,
         kinds={kind: [passed_by_kind[kind], total_by_kind[kind]] for kind in sorted(total_by_kind)},
-        has_references=bool(training_prompts.references),
         rewards=list_prompt_rewards(decided, prompts, counts) if training_prompts.are_scored else [],
     )
 

@@ -1,8 +1,7 @@
-"""The sampling policy: plans which prompts are sampled next, and how, from the run's earlier updates.
+"""The sampling policy: decides how the next samples are drawn, from the run's earlier updates.
 
 Each update's row stores what was observed, and decisions depend only on those rows. So a resumed run repeats its
-decisions, and a control run, which reads the rows of the real run, repeats that run's. The decisions do not apply to
-held-out prompts.
+decisions, as does any run that is given the same rows. The decisions do not apply to held-out prompts.
 """
 
 from __future__ import annotations
@@ -11,7 +10,6 @@ import logging
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 from statistics import fmean
 
 from haloforge.config import recipe
@@ -19,10 +17,9 @@ from haloforge.config.raft import GenerationBlock
 from haloforge.core.records import PAUSED, Sample, Task, VerifiedSample
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.answers.turns import shows_thought
-from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import UpdateEntry
 from haloforge.run.loop.training_prompts import TrainingPrompts
-from haloforge.run.loop.update_planning import Update, plan_updates
+from haloforge.run.loop.update_planning import Update
 from haloforge.run.rollout.verified import is_solved
 
 log = logging.getLogger("haloforge")
@@ -102,29 +99,24 @@ def _has_same_program(judged: VerifiedSample, beginning: str, task: Task) -> boo
 
 
 class SamplingPolicy:
-    """Plans the samples of one cycle, and is the only reader of the run's history.
+    """Decides how the samples of one cycle are drawn.
 
     Args:
         staleness: how many updates the sampling weights lag behind the trained ones. 0 is on-policy.
         is_from_adapter: the run began from an adapter, whose knowledge the full learning rate would weaken.
+        history: RAFT's updates in earlier cycles.
     """
 
     def __init__(
-        self, prompts: TrainingPrompts, cycle: int, staleness: int, is_from_adapter: bool, control_of: Path | None
+        self, prompts: TrainingPrompts, cycle: int, staleness: int, is_from_adapter: bool, history: list[UpdateEntry]
     ) -> None:
         config = prompts.config
-        folder = prompts.folder
         self._config = config
-        history_folder = RunFolder(control_of) if control_of else folder
-        self._followed = {row["update"]: row for row in history_folder.read_updates([cycle])} if control_of else {}
-        """In a control run: the real run's updates of this cycle, which replace the control's own."""
-
         self.cycle = cycle
         self.staleness = staleness
-        self.number_in_stage = prompts.count_in_stage(cycle)
-        self.is_sft = cycle in folder.reference_cycles
+        self._number_in_stage = prompts.count_in_stage(cycle)
         self._is_from_adapter = is_from_adapter
-        self._follows_references = folder.has_kept_references
+        self._has_warm_start = prompts.folder.has_warm_start
         self._has_advantages = prompts.objective.has_advantages
         self._needs_whole_groups = self._has_advantages or prompts.are_scored
         """Advantages and reward functions both compare a prompt's samples, so none of them may pause."""
@@ -132,31 +124,25 @@ class SamplingPolicy:
         self._recent: list[UpdateEntry] = []
         self._decisions = [Decisions(self._limit_budget(FIRST_BUDGET_SHARE * config.generation.max_new_tokens))]
         """Entry n has the decisions that apply after the first n updates of `history`."""
-        self.history = history_folder.read_updates(folder.list_sampled_cycles(cycle))
+        self.history = history
         """RAFT's updates so far."""
         self._earlier_updates = len(self.history)
-        self.updates = plan_updates(prompts, cycle, self.history, control_of)
-        """The cycle's updates, without the decisions that `plan` adds."""
         for row in self.history:
             self._decide(row)
 
-    def count_rollbacks(self) -> int:
-        return sum("undone" in row for row in self.history)
-
-    def plan(self, number: int) -> Update:
-        """Return update `number`, with the decisions that follow from the updates trained before it is sampled."""
-        if self.is_sft:
-            return self.updates[number - 1]
+    def adapt(self, update: Update, updates: int) -> Update:
+        """Add the decisions that follow from the updates trained before this one. The cycle has `updates` in all."""
+        number = update.number
 
         # Sampling runs ahead, so it has not seen the last `staleness` updates.
         updates_seen = self._earlier_updates + max(0, number - 1 - self.staleness)
         decisions = self._decisions[min(updates_seen, len(self._decisions) - 1)]
-        scale = self._config.raft.exploration_scale if self.number_in_stage > 1 else None
-        update = replace(self.updates[number - 1], exploration_scale=scale, stop=decisions.stop)
+        scale = self._config.raft.exploration_scale if self._number_in_stage > 1 else None
+        update = replace(update, exploration_scale=scale, stop=decisions.stop)
         if decisions.is_refining and self._may_raise_temperature:
             update = replace(update, temperature=recipe.REFINING_TEMPERATURE)
 
-        can_continue_later = number + self.staleness < len(self.updates)
+        can_continue_later = number + self.staleness < updates
         if can_continue_later:
             return replace(update, budget=decisions.budget)
 
@@ -166,24 +152,18 @@ class SamplingPolicy:
             return replace(update, max_tokens=LAST_BUDGETS * decisions.budget)
         return update
 
-    def observe(self, update: UpdateEntry, is_new: bool) -> None:
-        """Add a finished update to the history. If it is new, log the decisions that it changes."""
-        if self.is_sft:
-            return
-
-        update = self._followed.get(update["update"], update)
+    def observe(self, update: UpdateEntry, logs_changes: bool) -> None:
+        """Add a finished update to the history."""
         self.history.append(update)
         self._decide(update)
-        if is_new and not self._followed:
+        if logs_changes:
             self._log_changes(*self._decisions[-2:])
 
     def has_refining_rate(self) -> bool:
         """Whether the next update trains at `training.refining_rate`."""
         config = self._config
         training = self._config.training
-        if self.is_sft:
-            return False
-        if self._follows_references or self._has_advantages:
+        if self._has_warm_start or self._has_advantages:
             return True
 
         # A learning rate that the user chose stays, unless they also chose the refining rate.
@@ -213,7 +193,7 @@ class SamplingPolicy:
         while _is_enough(self._recent[1:]):
             del self._recent[0]
 
-        lengths = [recent.get("observed", {}).get("long", 0) for recent in self._recent[-BUDGET_UPDATES:]]
+        lengths = [recent["observed"].get("long", 0) for recent in self._recent[-BUDGET_UPDATES:]]
         samples = self._decisions[-1].samples + sum(update["prompts"].values())
         self._decisions.append(Decisions(self._limit_budget(fmean(lengths)), self._decide_stop(), samples))
 
@@ -221,7 +201,7 @@ class SamplingPolicy:
         """Choose the stop strings: the end of the first code block, once that saves time and loses nothing."""
         counts = Counter[str]()
         for recent in self._recent:
-            counts.update(recent.get("observed"))
+            counts.update(recent["observed"])
         if counts["thinking"]:  # a reasoning trace may contain draft code blocks
             return ()
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Literal, Protocol
 
-from haloforge.core.records import Sample, SampleRequest, TrainingExample
+from haloforge.core.records import TrainingExample
 from haloforge.engine.sync_check import ExactReport, MergedModel
 from haloforge.run.rollout import sampling
 from haloforge.trainer.plan import CyclePart
@@ -62,16 +62,6 @@ class Trainer(Protocol):
     async def write_random_adapter(self, into: Path) -> None: ...
     async def sleep(self) -> None: ...
     async def wake(self) -> None: ...
-
-
-class References(Protocol):
-    """The reference solutions that came with the tasks."""
-
-    @property
-    def texts(self) -> Mapping[str, str]: ...
-    @property
-    def without_fences(self) -> References: ...
-    def make_sample(self, request: SampleRequest) -> Sample: ...
 
 
 class Scores(Protocol):

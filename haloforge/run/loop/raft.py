@@ -7,20 +7,20 @@ from contextlib import suppress
 from haloforge.config.deadline import TimeIsUp
 from haloforge.run.folders.statistics import Statistics, is_scoring_again
 from haloforge.run.loop.cycle import Cycle
+from haloforge.run.loop.cycle_statistics import describe_update
 from haloforge.run.loop.diagnostics import warn_of_trouble
 from haloforge.run.loop.resuming import is_cycle_trained
 from haloforge.run.loop.rollback import RewardsCollapsed
 from haloforge.run.loop.run import RaftRun
-from haloforge.run.loop.selection import select_samples
 from haloforge.run.loop.stopping import schedule_cycles, schedule_updates, stop_if_nothing_kept
 
 
 async def run_raft(run: RaftRun) -> Statistics:
     """Train until the last cycle or the deadline, test the best checkpoint, and return the run's statistics.
 
-    A cycle is one pass over the prompts, in updates of a few prompts each. The first cycles may be SFT epochs on the
-    tasks' reference solutions. Every stage writes its results to the run folder at once and continues from what is
-    there, so an interrupted run loses no sample and no verdict.
+    A cycle is one pass over the prompts, in updates of a few prompts each, with samples from one source (sources/).
+    Every stage writes its results to the run folder at once and continues from what is there, so an interrupted run
+    loses no sample and no verdict.
     """
     await run.resume()
 
@@ -62,7 +62,8 @@ async def train_cycles(run: RaftRun) -> Cycle | None:
             await run.training.save_final_adapter(cycle)
             await run.weights.sync_final_adapter(number)
 
-        await run.checkpoints.validate_cycle(number, is_ending=number == run.num_cycles)
+        is_last = number == run.num_cycles
+        await run.checkpoints.validate_cycle(number, is_last, is_required=run.curriculum.is_trial(number))
         await run.evaluator.complete_cycle(number)
         warn_of_trouble(run.folder, number)
     return None
@@ -70,20 +71,22 @@ async def train_cycles(run: RaftRun) -> Cycle | None:
 
 async def train_updates(run: RaftRun, number: int) -> Cycle:
     """Generate, verify, select and train, for each of a cycle's updates that the time allows."""
-    async with run.open_cycle(number) as (cycle, rollouts):
+    async with run.open_cycle(number) as (cycle, display, rollouts):
         for update in schedule_updates(cycle, run.folder, run.get_training_deadline):
             pending = await rollouts.generate(update)  # syncs the newest weights to the generator first
             rollout = await rollouts.verify(pending)  # verification began with the first sample
-            selection = select_samples(rollout.verified, run.prompts, run.config, update)
+            selection = cycle.source.select(rollout.verified, update)
 
-            entry = cycle.describe(update, rollout, selection)
-            if rollback := run.rollback_guard.decide(cycle, entry):
+            entry = describe_update(cycle, update, rollout, selection)
+            rollback = run.rollback_guard.decide(cycle, entry)
+            if rollback:
                 entry = await run.training.roll_back(cycle, entry, rollback)
             else:
-                entry = await run.training.train(cycle, entry, selection)
+                entry = await run.training.train(cycle, display, entry, selection)
             cycle.record(entry, rollout)
+            display.show_update()
 
-            await run.checkpoints.validate_update(cycle)  # only if the validation interval has passed
+            await run.checkpoints.validate_update(cycle, display)  # only if the validation interval has passed
     return cycle
 
 

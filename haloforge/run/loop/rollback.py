@@ -8,7 +8,7 @@ from itertools import takewhile
 from haloforge.config import RaftConfig
 from haloforge.core.errors import RunStopped
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.statistics import Rollback, UpdateEntry, count_samples, has_reward_function
+from haloforge.run.folders.statistics import Rollback, UpdateEntry, count_rollbacks, count_samples, has_reward_function
 from haloforge.run.loop.checkpoints import Checkpoints
 from haloforge.run.loop.collapse import Collapse, find_collapse
 from haloforge.run.loop.cycle import Cycle
@@ -23,8 +23,6 @@ class RollbackGuard:
     checkpoints: Checkpoints
     config: RaftConfig
     folder: RunFolder
-    is_control: bool
-    """A control run never rolls back, because its degradation is what it measures."""
 
     def decide(self, cycle: Cycle, entry: UpdateEntry) -> Rollback | None:
         """Roll back after a reward collapse or a validation regression, at most `raft.max_undos` times.
@@ -32,7 +30,7 @@ class RollbackGuard:
         Raises:
             RewardsCollapsed: no rollback is left. The best healthy checkpoint is selected.
         """
-        if self.is_control or cycle.is_sft:
+        if not cycle.source.rolls_back:
             return None
 
         # A rollback is stored before it is carried out, so a run that was interrupted in between finds it here.
@@ -40,7 +38,7 @@ class RollbackGuard:
             if (stored["cycle"], stored["update"]) == (cycle.number, entry["update"]):
                 return stored
 
-        may_roll_back = cycle.policy.count_rollbacks() < self.config.raft.max_undos
+        may_roll_back = count_rollbacks(cycle.source.history) < self.config.raft.max_undos
         samples = count_samples(self.folder.statistics, cycle.number, cycle.done)
         updates = [*self._list_comparable_updates(cycle, entry), entry]
         collapse = find_collapse([update["rewards"] for update in updates]) if entry["rewards"] else None
@@ -77,7 +75,7 @@ class RollbackGuard:
 
     def _list_comparable_updates(self, cycle: Cycle, newest: UpdateEntry) -> list[UpdateEntry]:
         """List the updates since the last rollback that used the same sampling settings and reward as the newest."""
-        earlier = cycle.policy.history if self.config.cycles_sample_alike else cycle.done
+        earlier = cycle.source.history if self.config.cycles_sample_alike else cycle.done
         updates = list(takewhile(lambda update: "undone" not in update, reversed(earlier)))[::-1]
         if len(updates) < len(earlier):
             del updates[: cycle.staleness]  # these were sampled ahead, from the abandoned weights
@@ -85,7 +83,7 @@ class RollbackGuard:
         # The run raises the temperature by itself, which lowers the rewards of an unchanged model.
         updates = [update for update in updates if _get_temperature(update) == _get_temperature(newest)]
         updates = [update for update in updates if update.get("reward_changes") == newest.get("reward_changes")]
-        return [update for update in updates if update.get("rewards")]  # earlier releases stored none
+        return [update for update in updates if update["rewards"]]
 
     def _describe(self, collapse: Collapse) -> str:
         if has_reward_function(self.folder.statistics):
@@ -95,4 +93,4 @@ class RollbackGuard:
 
 def _get_temperature(update: UpdateEntry) -> float | None:
     """Return the temperature that the run chose for an update. None: the config's."""
-    return update.get("decided", {}).get("temperature")
+    return update["decided"].get("temperature")

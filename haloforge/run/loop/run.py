@@ -11,31 +11,29 @@ from pathlib import Path
 
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline, TimeIsUp
-from haloforge.config.former_keys import rename_former_keys
 from haloforge.core.records import Task, TrainingExample
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.progress.stages import ProgressListener
 from haloforge.progress.time_sheet import TimeSheet
-from haloforge.run.folders.run import TRAINING_FILES, VALIDATION_SET, RunFolder
+from haloforge.run.folders.run import VALIDATION_SET, RunFolder
 from haloforge.run.folders.statistics import REWARD
 from haloforge.run.folders.task_excerpts import write_excerpts
-from haloforge.run.folders.upgrading import rename_cycle_files
 from haloforge.run.loop import resuming
 from haloforge.run.loop.answering import Answering
 from haloforge.run.loop.checkpoints import Checkpoints
 from haloforge.run.loop.cycle import Cycle
+from haloforge.run.loop.cycle_display import CycleDisplay
 from haloforge.run.loop.evaluation import Evaluator
 from haloforge.run.loop.final_model import remove_unneeded_models
 from haloforge.run.loop.monitor import Monitor
-from haloforge.run.loop.policy import SamplingPolicy
-from haloforge.run.loop.protocols import Generator, References, Trainer
-from haloforge.run.loop.references import ReferenceStage
+from haloforge.run.loop.protocols import Generator, Trainer
 from haloforge.run.loop.rollback import RollbackGuard
 from haloforge.run.loop.rollouts import CycleRollouts
-from haloforge.run.loop.stopping import announce_end, count_cycles
+from haloforge.run.loop.sources.curriculum import Curriculum, choose_curriculum
+from haloforge.run.loop.sources.references import References
+from haloforge.run.loop.stopping import announce_end
 from haloforge.run.loop.training import Training
 from haloforge.run.loop.training_prompts import TrainingPrompts
-from haloforge.run.loop.update_planning import read_update_size
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.rollout.sampling import RolloutRunner, Verifier
 from haloforge.run.verifier_settings import load_trl_decoder
@@ -82,7 +80,7 @@ class RaftRun:
     @cached_property
     def num_cycles(self) -> int | None:
         """None: the run trains until its deadline."""
-        return count_cycles(self.folder, self.config, self.deadline, self.control_of)
+        return self.curriculum.count_cycles(self.deadline)
 
     @cached_property
     def monitor(self) -> Monitor:
@@ -90,11 +88,11 @@ class RaftRun:
 
     @cached_property
     def training_prompts(self) -> TrainingPrompts:
-        return TrainingPrompts(self.prompts, self.config, self.folder, self.references)
+        return TrainingPrompts(self.prompts, self.config, self.folder)
 
     @cached_property
-    def reference_stage(self) -> ReferenceStage:
-        return ReferenceStage(self.references, self.checkpoints, self.config, self.folder, self._followed)
+    def curriculum(self) -> Curriculum:
+        return choose_curriculum(self.training_prompts, self.references, self.control_of)
 
     @cached_property
     def rollout_runner(self) -> RolloutRunner:
@@ -110,7 +108,8 @@ class RaftRun:
             self.generator,
             engines,
             self.trainer,
-            self.training_prompts,
+            self.prompts,
+            self.curriculum.count_samples,
             self.folder,
             self.monitor,
             self.start_adapter,
@@ -127,40 +126,15 @@ class RaftRun:
 
     @cached_property
     def checkpoints(self) -> Checkpoints:
-        return Checkpoints(self.validation, self.answering, self.config, self.folder, self._followed)
+        return Checkpoints(self.validation, self.answering, self.config, self.folder, self.curriculum.leader)
 
     @cached_property
     def rollback_guard(self) -> RollbackGuard:
-        return RollbackGuard(self.checkpoints, self.config, self.folder, is_control=self.control_of is not None)
+        return RollbackGuard(self.checkpoints, self.config, self.folder)
 
     @cached_property
     def evaluator(self) -> Evaluator:
-        return Evaluator(
-            self.held_out,
-            self.answering,
-            self.training_prompts,
-            self.config,
-            self.folder,
-            self.monitor,
-            self._same_start,
-        )
-
-    @cached_property
-    def _followed(self) -> RunFolder | None:
-        """In a control run, the folder of the real run."""
-        return RunFolder.read(self.control_of) if self.control_of else None
-
-    @cached_property
-    def _same_start(self) -> RunFolder | None:
-        """In a control run, the real run's folder, if it sampled the same starting model with the same settings."""
-        other = self._followed
-        if other is None:
-            return None
-
-        our_identity = rename_former_keys(self.folder.statistics["run"].get("identity", {}))
-        their_identity = rename_former_keys(other.statistics["run"].get("identity", {}))
-        differs_only_in_raft = {**our_identity, "raft": None} == {**their_identity, "raft": None}
-        return other if our_identity and differs_only_in_raft else None
+        return Evaluator(self.held_out, self.answering, self.curriculum, self.config, self.folder, self.monitor)
 
     def get_training_deadline(self, margin: float = MEASUREMENT_MARGIN) -> Deadline | None:
         """Return when training must end, so that the last validation and the test of the selected model still fit."""
@@ -174,7 +148,6 @@ class RaftRun:
         self.folder.statistics["run"]["num_cycles"] = self.num_cycles
         if self.training_prompts.are_scored:
             self.folder.statistics["run"]["criterion"] = REWARD
-        rename_cycle_files(self.folder)
         self.checkpoints.keep_delivered()
 
         # The page shows each task beside its answers.
@@ -199,33 +172,30 @@ class RaftRun:
             await self.weights.check_start(self.merged)
 
     @asynccontextmanager
-    async def open_cycle(self, number: int) -> AsyncIterator[tuple[Cycle, CycleRollouts]]:
+    async def open_cycle(self, number: int) -> AsyncIterator[tuple[Cycle, CycleDisplay, CycleRollouts]]:
         """Plan a cycle's updates, load those that are done already, and keep its files open for the others."""
         self.folder.statistics["run"]["is_open"] = True
-        self.reference_stage.begin_cycle(number)
-        remove_unneeded_models(self.folder, self._followed)
+        self.curriculum.begin_cycle(number, self.checkpoints)
+        remove_unneeded_models(self.folder, self.curriculum.leader.raft_start)
 
-        # References are not sampled, so there is nothing to generate ahead.
-        staleness = int(self.overlaps and number not in self.folder.reference_cycles)
-        policy = SamplingPolicy(self.training_prompts, number, staleness, bool(self.start_adapter), self.control_of)
-        cycle = Cycle(self.training_prompts, policy, self.monitor, self.weights.get_adapter(number - 1))
-        if self._same_start and read_update_size(self._same_start.path) == self.config.raft.prompts_per_update:
-            cycle.reuse_first_samples(self._same_start, TRAINING_FILES)
-        await self.training.resume(cycle)
+        source = self.curriculum.make_source(number, self.overlaps, bool(self.start_adapter))
+        cycle = Cycle(source, self.weights.get_adapter(number - 1))
+        display = CycleDisplay(cycle, self.monitor)
+        with cycle.open():
+            await self.training.resume(cycle)
+            # The run may have been interrupted between an update and its validation.
+            await self.checkpoints.validate_update(cycle, display)
 
-        # The run may have been interrupted between an update and its validation.
-        await self.checkpoints.validate_update(cycle)
-
-        deadline = self.get_training_deadline(margin=1.0)
-        with cycle.open(), self.sheet.spend("wait"):
-            try:
-                async with asyncio.TaskGroup() as tasks:
-                    rollouts = CycleRollouts(
-                        cycle, self.training_prompts, self.rollout_runner, self.weights, self.sheet, tasks, deadline
-                    )
-                    yield cycle, rollouts
-            except* TimeIsUp:
-                announce_end(cycle)
+            deadline = self.get_training_deadline(margin=1.0)
+            with display.open(), self.sheet.spend("wait"):
+                try:
+                    async with asyncio.TaskGroup() as group:
+                        rollouts = CycleRollouts(
+                            cycle, display.stage, self.rollout_runner, self.weights, self.sheet, group, deadline
+                        )
+                        yield cycle, display, rollouts
+                except* TimeIsUp:
+                    announce_end(cycle)
 
     async def close(self) -> None:
         """Save the statistics, and leave the engine awake for a command that shares it."""

@@ -8,33 +8,22 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from haloforge.config import RaftBlock, RaftConfig
+from haloforge.config import RaftBlock
 from haloforge.core.records import Task, VerifiedSample
-from haloforge.engine.seeds import derive_seed
 from haloforge.run.loop.update_planning import Update
 from haloforge.run.objectives import Selection, find_objective
-from haloforge.run.objectives.raft import select_best
 from haloforge.run.reports import skip_reasons
-from haloforge.run.rollout.verified import drop_duplicates, group_by_prompt, hash_sample, is_solved, sort_by_prompt
+from haloforge.run.rollout.verified import group_by_prompt, is_solved
 
 
 def select_samples(
-    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], config: RaftConfig, update: Update
+    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], raft: RaftBlock, update: Update, seed: int
 ) -> Selection:
-    raft = config.raft
-    seed = derive_seed(config.seed, "select", update.cycle)
-    if update.is_sft:
-        return select_best(verified, prompts, RaftBlock(), seed)
-
     too_easy = find_always_solved(verified, prompts, update) if update.exploration_scale else set()
     candidates = [judged for judged in verified if judged.sample.prompt_id not in too_easy]
     selection = find_objective(raft).select(candidates, prompts, raft, seed)
     if too_easy:
         selection.left_out[skip_reasons.ALWAYS_SOLVED] = len(verified) - len(candidates)
-
-    if raft.selection == "uniform":
-        count = len(selection.kept) if update.control_count is None else update.control_count
-        return select_uniform(verified, count, seed)
 
     mark_overlong(selection.left_out, update)
     return selection
@@ -58,11 +47,3 @@ def find_always_solved(verified: Sequence[VerifiedSample], prompts: Mapping[str,
         if is_whole and not had_help and all(is_solved(judged, prompts[id_]) for judged in group):
             always_solved.add(id_)
     return always_solved
-
-
-def select_uniform(verified: Sequence[VerifiedSample], count: int, seed: int) -> Selection:
-    """Keep `count` distinct samples at random, whatever their verdicts. This is the control's rule."""
-    distinct = drop_duplicates(sort_by_prompt(verified))
-    distinct.sort(key=lambda judged: hash_sample(seed, judged))
-    kept = sort_by_prompt(distinct[:count])
-    return Selection(kept, Counter({skip_reasons.NOT_CHOSEN: len(verified) - len(kept)}))

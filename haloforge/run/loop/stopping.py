@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import logging
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from statistics import median_low
 
 from haloforge.config import RaftConfig, RaftEarlyStoppingBlock
@@ -14,7 +13,7 @@ from haloforge.core.errors import RunStopped
 from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import is_dropped
-from haloforge.run.loop.cycle import Cycle, measure_update
+from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.resuming import is_cycle_complete
 from haloforge.run.loop.update_planning import Update
 from haloforge.run.reports import skip_reasons
@@ -25,14 +24,10 @@ TIMED_UPDATES = 3
 """The next update is expected to take as long as the longest of this many before it."""
 
 
-def count_cycles(
-    folder: RunFolder, config: RaftConfig, deadline: Deadline | None, control_of: Path | None
-) -> int | None:
+def count_cycles(folder: RunFolder, config: RaftConfig, deadline: Deadline | None) -> int | None:
     """Return the number of cycles that this command trains up to. None: it trains until the deadline."""
     if config.raft.num_cycles:
         return config.raft.num_cycles
-    if control_of:
-        return max(1, _count_cycles_with_updates(RunFolder.read(control_of)))
     if deadline and config.generation.temperature_start is None:
         return None
 
@@ -45,7 +40,7 @@ def _count_complete_cycles(folder: RunFolder) -> int:
     return max((entry["cycle"] for entry in folder.statistics["cycles"] if entry.get("complete")), default=0)
 
 
-def _count_cycles_with_updates(folder: RunFolder) -> int:
+def count_cycles_with_updates(folder: RunFolder) -> int:
     complete = _count_complete_cycles(folder)
     return complete + bool(folder.read_updates([complete + 1]))
 
@@ -59,7 +54,7 @@ def schedule_cycles(folder: RunFolder, config: RaftConfig, num_cycles: int | Non
     for cycle in _number_cycles(num_cycles):
         if not is_cycle_complete(folder, cycle):
             yield cycle
-            if _has_kept_nothing(folder, cycle) and not folder.has_kept_references:
+            if _has_kept_nothing(folder, cycle) and not folder.has_warm_start:
                 return  # `stop_if_nothing_kept` says why
         if _ends_after(folder, config, cycle):
             return
@@ -77,23 +72,17 @@ def is_finished(folder: RunFolder, config: RaftConfig, num_cycles: int | None) -
 
 
 def schedule_updates(cycle: Cycle, folder: RunFolder, get_deadline: Callable[[], Deadline | None]) -> Iterator[Update]:
-    """Yield the cycle's pending updates, as long as one more is expected to end before the deadline.
-
-    A control run also ends where the real run did.
-    """
-    folder.statistics["run"].pop("is_caught_up", None)
+    """Yield the cycle's pending updates, as long as one more is expected to end before the deadline."""
     latest_cycles = range(cycle.number - TIMED_UPDATES, cycle.number + 1)
-    stored_durations = [measure_update(update) for update in folder.read_updates(latest_cycles)]
+    stored_durations = [update["seconds"]["updates"] for update in folder.read_updates(latest_cycles)]
     resumed_at = len(cycle.done)
 
     while not cycle.is_finished:
-        if cycle.plan[len(cycle.done)].is_beyond_real_run:
-            folder.statistics["run"]["is_caught_up"] = True
-            log.info("the control ends with the real run, after %d updates of cycle %d", len(cycle.done), cycle.number)
+        if not cycle.source.may_begin(len(cycle.done) + 1):
             return
 
         # Of an earlier command's updates take the median, so that one slow update cannot block every later command.
-        recent_durations = [measure_update(update) for update in cycle.done[resumed_at:][-TIMED_UPDATES:]]
+        recent_durations = [update["seconds"]["updates"] for update in cycle.done[resumed_at:][-TIMED_UPDATES:]]
         if stored_durations and not recent_durations:
             recent_durations = [median_low(stored_durations[-TIMED_UPDATES:])]
 
@@ -105,7 +94,7 @@ def schedule_updates(cycle: Cycle, folder: RunFolder, get_deadline: Callable[[],
             if needed_s >= deadline.seconds_left:
                 log.info("another update needs about %s, plus the final evaluation", format_duration(needed_s))
                 return announce_end(cycle)
-        yield cycle.policy.plan(len(cycle.done) + 1)
+        yield cycle.source.plan(len(cycle.done) + 1)
 
 
 def announce_end(cycle: Cycle) -> None:
@@ -118,7 +107,7 @@ def announce_end(cycle: Cycle) -> None:
 
 
 def _ends_after(folder: RunFolder, config: RaftConfig, cycle: int) -> bool:
-    if folder.has_kept_references and _has_kept_nothing(folder, cycle):
+    if folder.has_warm_start and _has_kept_nothing(folder, cycle):
         log.info("RAFT found nothing to train on in cycles %d and %d, so the run ends here", cycle - 1, cycle)
         return True
     return stops_early(folder, config.early_stopping, cycle)
@@ -130,7 +119,7 @@ def _has_kept_nothing(folder: RunFolder, cycle: int) -> bool:
 
 def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> bool:
     """Whether, up to `cycle`, too many evaluations in a row brought no new best rate on the validation tasks."""
-    if not rule.enabled or cycle in folder.reference_cycles:  # validation ends those
+    if not rule.enabled or cycle < folder.first_sampled_cycle:  # validation ends the cycles before it
         return False
 
     best = float("-inf")
@@ -156,9 +145,9 @@ def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> 
 
 
 def stop_if_nothing_kept(folder: RunFolder, config: RaftConfig) -> None:
-    """Raise RunStopped, with the reasons, if the last two cycles kept no sample and no SFT epoch was kept."""
+    """Raise RunStopped, with the reasons, if the last two cycles kept no sample and the run has no warm start."""
     cycle = _count_complete_cycles(folder)
-    if folder.has_kept_references or folder.is_mid_cycle or not _has_kept_nothing(folder, cycle):
+    if folder.has_warm_start or folder.is_mid_cycle or not _has_kept_nothing(folder, cycle):
         return
 
     last_two_cycles = [folder.cycle(number) for number in (cycle - 1, cycle)]

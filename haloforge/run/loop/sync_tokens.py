@@ -22,8 +22,6 @@ from haloforge.run.loop.training_prompts import make_training_example
 CONTEXT_TOKENS = 8
 ANSWER_TOKENS = 24
 """A sample is truncated to the last CONTEXT_TOKENS of its prompt and the first ANSWER_TOKENS of its answer."""
-NOISE_CONTEXT_KEY = "noise_context"
-"""Stored beside `noise` in the statistics. It is missing if an earlier release measured noise on whole samples."""
 MIN_TOKENS = 40
 MAX_TOKENS = 2000
 """The range of sampled tokens that both sides score after a cycle."""
@@ -48,7 +46,7 @@ def select_sampled_tokens(folder: RunFolder, cycle: int, samples: int) -> list[T
     """Choose samples to score from a cycle with `samples` samples: kept ones first, spread over the prompts."""
     run = folder.statistics["run"]
     # A stored noise level is valid only for the kind of sequence that it was measured on.
-    scores_whole_samples = run.get("noise") is not None and NOISE_CONTEXT_KEY not in run
+    scores_whole_samples = run.get("noise_context", CONTEXT_TOKENS) is None
     min_tokens = RELIABLE_TOKENS if scores_whole_samples else MIN_TOKENS
     min_samples = samples / SAMPLES_PER_CHECKED_SAMPLE
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
 
-from haloforge.config import RaftConfig, recipe
+from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline, keep_deadline
 from haloforge.core.errors import LossNotFinite
 from haloforge.core.records import TrainingExample
@@ -21,6 +21,8 @@ from haloforge.model.project_form import record_form
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import Checkpoint, CycleEntry, Rollback, UpdateEntry
 from haloforge.run.loop.cycle import Cycle
+from haloforge.run.loop.cycle_display import CycleDisplay, log_samples
+from haloforge.run.loop.cycle_statistics import record_statistics
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE, Trainer
 from haloforge.run.loop.resuming import find_average
@@ -32,7 +34,6 @@ from haloforge.trainer.plan import CyclePart
 
 log = logging.getLogger("haloforge")
 
-MIN_DECAYED_LEARNING_RATE = 1e-6
 REPORTED_KEYS = (
     "trained",
     "optimizer_steps",
@@ -48,14 +49,6 @@ REPORTED_KEYS = (
 """The keys that are copied from the trainer's report to raft_statistics.json."""
 
 
-def compute_learning_rate(config: RaftConfig, cycle: int, refines: bool = False) -> float:
-    """The learning rate after decay. The floor limits the decay, and never raises a rate that the user set lower."""
-    initial = config.training.learning_rate
-    if refines:
-        initial = config.training.refining_rate or recipe.REFINING_SHARE * initial
-    return max(min(initial, MIN_DECAYED_LEARNING_RATE), initial * config.raft.lr_decay ** (cycle - 1))
-
-
 @dataclass(frozen=True)
 class Training:
     trainer: Trainer
@@ -69,13 +62,13 @@ class Training:
     might never fit into a command's time."""
 
     async def resume(self, cycle: Cycle) -> None:
-        """Give the trainer the newest adapter of an interrupted cycle, or the weights that RAFT starts from."""
-        follows_references = cycle.number > 1 and cycle.number_in_stage == 1
-        if cycle.newest_adapter or follows_references:
+        """Give the trainer the newest adapter of an interrupted cycle, or the weights that a new stage starts from."""
+        begins_stage = cycle.number > 1 and cycle.source.number_in_stage == 1
+        if cycle.newest_adapter or begins_stage:
             async with self.weights.trainers_turn():
                 await self.trainer.restore(cycle.newest_adapter or cycle.initial_adapter, cycle.initial_adapter)
 
-    async def train(self, cycle: Cycle, entry: UpdateEntry, selection: Selection) -> UpdateEntry:
+    async def train(self, cycle: Cycle, display: CycleDisplay, entry: UpdateEntry, selection: Selection) -> UpdateEntry:
         """Train on the kept samples once they cover enough prompts, and return the update's row with the report."""
         cycle.keep(selection)
         number = entry["update"]
@@ -88,12 +81,12 @@ class Training:
 
         replay = self._choose_replay(len(cycle.waiting), derive_seed(self.config.seed, "replay", cycle.number, number))
         deadline = self.deadline if self.config.raft.update_size else None
-        keeps_gpu = cycle.is_sft  # the next update samples nothing
+        keeps_gpu = not cycle.source.uses_generator
 
         async with keep_deadline(deadline), self.weights.training_step(cycle.number, is_last, keeps_gpu):
             start_time = time.monotonic()
             with self.monitor.sheet.spend("train"):
-                report = await self._run_trainer(cycle, entry, [*cycle.waiting, *replay])
+                report = await self._run_trainer(cycle, display, entry, [*cycle.waiting, *replay])
             return entry | {"report": report, "seconds": entry["seconds"] | {"train": time.monotonic() - start_time}}
 
     async def roll_back(self, cycle: Cycle, entry: UpdateEntry, rollback: Rollback) -> UpdateEntry:
@@ -124,17 +117,15 @@ class Training:
         """Save the trainer's current weights, by running an update without examples."""
         await self.trainer.update([], 0.0, 0, cycle.number, into, lambda _: None)
 
-    def _choose_learning_rate(self, cycle: Cycle) -> float:
-        rate = compute_learning_rate(self.config, cycle.number_in_stage, cycle.policy.has_refining_rate())
-        return rate / 2 ** cycle.policy.count_rollbacks()
-
     def _choose_replay(self, kept: int, seed: int) -> list[TrainingExample]:
         """Draw answers to replay. Their number is rounded at random, so that small updates get their share too."""
         rng = random.Random(seed)
         count = int(self.config.replay.ratio * kept + rng.random())
         return rng.sample(self.replay, min(count, len(self.replay)))
 
-    async def _run_trainer(self, cycle: Cycle, entry: UpdateEntry, examples: list[TrainingExample]) -> dict[str, Any]:
+    async def _run_trainer(
+        self, cycle: Cycle, display: CycleDisplay, entry: UpdateEntry, examples: list[TrainingExample]
+    ) -> dict[str, Any]:
         """Return the trainer's report. Its log has the update's rewards, and counts steps from the cycle's start."""
         raft = self.config.raft
         update = entry["update"]
@@ -142,37 +133,36 @@ class Training:
         earlier_steps = sum(earlier_entry["report"]["optimizer_steps"] for earlier_entry in cycle.trained)
 
         if raft.update_size:
-            min_steps = recipe.MIN_REFERENCE_STEPS if cycle.is_sft else 0
-            part = CyclePart(number=len(cycle.trained) + 1, count=len(cycle.plan), min_steps=min_steps)
+            part = CyclePart(number=len(cycle.trained) + 1, count=len(cycle.plan), min_steps=cycle.source.min_steps)
             seed = derive_seed(self.config.seed, "train", cycle.number, update)
         else:
             part = None
             seed = derive_seed(self.config.seed, "train", cycle.number)
-            cycle.show_training_stage()  # a whole cycle's training is long enough for a progress line of its own
+            display.show_training_stage()  # a whole cycle's training is long enough for a progress line of its own
 
         def renumber(row: Mapping[str, float]) -> dict[str, float]:
-            return {**row, **entry.get("reward_figures", {}), "step": earlier_steps + row["step"]}
+            return {**row, **entry["reward_figures"], "step": earlier_steps + row["step"]}
 
         def show(row: Mapping[str, float]) -> None:
             if part:
-                cycle.show_trained(row["step"] / row["steps"])
+                display.show_trained(row["step"] / row["steps"])
             else:
-                cycle.stage.take_row(row)
-            cycle.show_log_rows([renumber(row)])
+                display.stage.take_row(row)
+            display.show_log_rows([renumber(row)])
 
         if raft.restart_each_cycle:
-            raft_start = self.weights.get_model_after(cycle.number - cycle.number_in_stage)
+            raft_start = self.weights.get_model_after(cycle.number - cycle.source.number_in_stage)
             await self.trainer.restore(raft_start, None)
 
         try:
-            rate = self._choose_learning_rate(cycle)
+            rate = cycle.source.choose_learning_rate()
             await self.trainer.update(examples, rate, seed, cycle.number, into, show, part)
         except LossNotFinite as e:
             self.folder.statistics["run"]["broken_by"] = "the loss is not finite"
             self.folder.save()
             raise LossNotFinite(f"{e}. {cycle.describe_fallback(cycle.newest_adapter)}") from e
         if not part:
-            cycle.end_training_stage()
+            display.end_training_stage()
 
         if raft.restart_each_cycle:  # the sync check compares the new adapter with the one that was served until now
             await self.trainer.restore(into, cycle.initial_adapter)
@@ -182,7 +172,7 @@ class Training:
 
     async def save_final_adapter(self, cycle: Cycle) -> None:
         """Write the cycle's statistics and its final adapter, whose presence marks the cycle as trained."""
-        cycle.record_statistics()
+        log_samples(cycle, record_statistics(cycle))
         await self._write_final_adapter(cycle)
         self.record_report(cycle.number)
 

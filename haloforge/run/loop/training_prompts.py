@@ -12,7 +12,6 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import Sample, SampleRequest, Task, TrainingExample
 from haloforge.engine.seeds import derive_seed
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.loop.protocols import References
 from haloforge.run.objectives import Objective, find_objective
 
 
@@ -21,7 +20,6 @@ class TrainingPrompts:
     by_id: Mapping[str, Task]
     config: RaftConfig
     folder: RunFolder
-    references: References | None = None
 
     @cached_property
     def objective(self) -> Objective:
@@ -32,18 +30,9 @@ class TrainingPrompts:
         """Whether a reward function scores the samples."""
         return any(prompt.is_scored for prompt in self.by_id.values())
 
-    def get_references(self) -> References | None:
-        """Return the references, without Markdown fences if the model itself answers without them."""
-        if self.references and self.folder.statistics["run"].get("bare_references"):
-            return self.references.without_fences
-        return self.references
-
     def choose(self, cycle: int) -> list[str]:
         """The ids of the cycle's prompts: all, or the next `raft.prompts_per_cycle` of a random order."""
         ids = list(self.by_id)
-        if self.references and cycle in self.folder.reference_cycles:
-            return [id_ for id_ in ids if id_ in self.references.texts]
-
         size = self.config.raft.prompts_per_cycle
         if size is None or size >= len(ids):
             return ids
@@ -54,16 +43,16 @@ class TrainingPrompts:
         shuffled = shuffle_ids(ids, derive_seed(self.config.seed, "spread", epoch))
         return shuffled[part * len(ids) // cycles_per_epoch : (part + 1) * len(ids) // cycles_per_epoch]
 
-    def shuffle(self, cycle: int) -> list[str]:
-        """The ids of the cycle's prompts, in the order in which its updates take them."""
-        return shuffle_ids(self.choose(cycle), derive_seed(self.config.seed, "updates", cycle))
+    def shuffle(self, cycle: int, ids: Iterable[str]) -> list[str]:
+        """These ids, in the order in which the cycle's updates take them."""
+        return shuffle_ids(ids, derive_seed(self.config.seed, "updates", cycle))
 
     def count_samples(self, cycle: int) -> int:
         return len(self.choose(cycle)) * self.config.raft.samples_per_prompt
 
     def count_in_stage(self, cycle: int) -> int:
-        """Return the cycle's number within its stage (SFT or RAFT), from 1. Schedules restart after SFT."""
-        return cycle if cycle in self.folder.reference_cycles else cycle - len(self.folder.reference_cycles)
+        """Return the cycle's number among those that sample, from 1. Their schedules begin with the first."""
+        return max(1, cycle - self.folder.first_sampled_cycle + 1)
 
     def make_requests(
         self, cycle: int, counts: Mapping[str, int] | None = None, prefills: Mapping[str, str] | None = None
@@ -76,8 +65,8 @@ class TrainingPrompts:
         """
         settings = self.config.generation
         cycle_in_stage = self.count_in_stage(cycle)
-        sft_cycles = len(self.folder.reference_cycles)
-        temperature = settings.temperature_at(cycle_in_stage, self.config.cycles_without_deadline - sft_cycles)
+        cycles_in_stage = self.count_in_stage(self.config.cycles_without_deadline)
+        temperature = settings.temperature_at(cycle_in_stage, cycles_in_stage)
         if counts is None:
             counts = dict.fromkeys(self.choose(cycle), self.config.raft.samples_per_prompt)
         has_few_shot = settings.few_shot_cycles is None or cycle_in_stage <= settings.few_shot_cycles

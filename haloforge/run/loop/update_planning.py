@@ -10,7 +10,6 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
-from pathlib import Path
 from typing import Literal, NamedTuple
 
 from haloforge.config import RaftConfig, recipe
@@ -35,8 +34,6 @@ MIN_UPDATES_FOR_RECIPE = 10
 MIN_UPDATES_FOR_FULL_BATCH = 2
 MIN_UPDATES_FOR_OVERLAP = 15
 
-MAX_UPDATE_REFERENCES = 256
-"""The most reference solutions in an SFT update. Validation runs only between updates, and must see harm early."""
 ALWAYS_SOLVED_PERIOD = 4
 """A prompt that is always solved is sampled once in this many cycles."""
 NEVER_SOLVED_PERIOD = 3
@@ -45,6 +42,9 @@ MAX_BYTES_PER_TOKEN = 1.5
 """Limits a prefill to this many bytes times `max_new_tokens`. For typical code, that is about half of the tokens."""
 MAX_SAMPLES_FACTOR = 3
 """A prompt gets at most this many times `raft.samples_per_prompt`."""
+
+UpdateSize = int | Literal["all"]
+"""`raft.prompts_per_update`, once `auto` is resolved."""
 
 
 @dataclass(frozen=True)
@@ -59,12 +59,6 @@ class Update:
     """The number of samples by prompt id."""
     prefills: dict[str, str]
     """The text that the answers begin with, by prompt id."""
-    control_count: int | None
-    """In a control run, the number of samples that the real run kept in this update."""
-    is_beyond_real_run: bool = False
-    """In a control run, whether the real run has ended before this update. The control then ends there too."""
-    is_sft: bool = False
-    """Whether the references take the place of samples."""
     exploration_scale: float | None = None
     """The factor on the adapter that generates the samples. None: this update does not explore."""
     temperature: float | None = None
@@ -75,6 +69,13 @@ class Update:
     """An answer pauses after this many tokens, and resumes in a later update."""
     max_tokens: int | None = None
     """If the cycle has no later update to resume in, an answer is truncated after this many further tokens."""
+
+
+class CyclePlan(NamedTuple):
+    groups: list[dict[str, int]]
+    """For each update, the number of samples by prompt id."""
+    prefills: dict[str, str]
+    """The text that the answers begin with, by prompt id."""
 
 
 class PromptOutcome(NamedTuple):
@@ -93,15 +94,16 @@ def decide_update_size(
     config: RaftConfig,
     prompts: int,
     sync_restarts: bool,
-    control_of: Path | None,
+    inherited_size: UpdateSize | None,
     gpu_engines: int = 0,
     overlaps: bool = False,
 ) -> RaftConfig:
-    """Return the config with `raft.prompts_per_update: auto` resolved. A control run copies the real run's size.
+    """Return the config with `raft.prompts_per_update: auto` resolved.
 
     Args:
         prompts: the number of training prompts.
         sync_restarts: each weight sync restarts the engine.
+        inherited_size: the size that `auto` means, if another run has decided it.
         gpu_engines: the number of engines on GPUs, which an update should keep busy.
         overlaps: the next update is generated while one trains.
 
@@ -122,8 +124,8 @@ def decide_update_size(
             "than the samples: leave it out, or use method lora and another placement"
         )
 
-    if size == "auto" and control_of:
-        size = read_update_size(control_of)
+    if size == "auto" and inherited_size:
+        size = inherited_size
     if size == "auto":
         is_one_update = sync_restarts or config.raft.whole_cycle_setting or prompts <= DEFAULT_UPDATE_SIZE
         size = "all" if is_one_update else _count_update_prompts(config, prompts, gpu_engines, overlaps)
@@ -163,127 +165,44 @@ def keep_update_size(config: RaftConfig, folder: RunFolder) -> RaftConfig:
     """
     if "identity" not in folder.statistics["run"]:
         return config
-    return config.with_values({"raft.prompts_per_update": read_update_size(folder.path)})
+    return config.with_values({"raft.prompts_per_update": read_update_size(folder)})
 
 
-def read_update_size(folder: Path) -> int | Literal["all"]:
-    """Read `raft.prompts_per_update` from a run folder."""
-    identity = RunFolder.read(folder).statistics["run"].get("identity", {})
+def read_update_size(folder: RunFolder) -> UpdateSize:
+    """Return the `raft.prompts_per_update` that a run began with."""
+    identity = folder.statistics["run"].get("identity", {})
     size = identity.get("raft", {}).get("prompts_per_update")
     return size if isinstance(size, int) else "all"
 
 
-def plan_updates(
-    prompts: TrainingPrompts, cycle: int, history: Sequence[UpdateEntry], control_of: Path | None
-) -> list[Update]:
-    """Plan a cycle. A control run copies the real run's prompts, prefills and numbers of kept samples."""
+def plan_sampling(prompts: TrainingPrompts, cycle: int, history: Sequence[UpdateEntry]) -> CyclePlan:
+    """Plan a cycle of the model's own samples, from the updates before it."""
     raft = prompts.config.raft
     adapts = raft.dynamic_sampling or raft.prefill_from_reference
     outcomes = _find_latest_outcomes(history) if adapts else {}
+    prefills = _plan_prefills(prompts, outcomes) if raft.prefill_from_reference else {}
 
-    plan = _CyclePlan(_divide_cycle(prompts, cycle, outcomes), _plan_prefills(prompts, outcomes))
-    if control_of:
-        plan = _follow_run(prompts, cycle, control_of, plan)
-    prefills = plan.prefills if raft.prefill_from_reference else {}
+    ids = prompts.choose(cycle)
+    if raft.update_size:
+        ids = prompts.shuffle(cycle, ids)
+    counts = allocate_samples(ids, raft.samples_per_prompt, outcomes if raft.dynamic_sampling else {}, cycle)
 
+    if not raft.update_size:
+        return CyclePlan([counts], prefills)
+    return CyclePlan(split_evenly(counts, raft.update_size * raft.samples_per_prompt), prefills)
+
+
+def list_updates(cycle: int, plan: CyclePlan) -> list[Update]:
     return [
         Update(
             cycle,
             number,
             is_last=number == len(plan.groups),
             counts=group,
-            prefills={id_: prefills[id_] for id_ in group if prefills.get(id_)},
-            control_count=plan.kept_counts[number - 1] if number <= len(plan.kept_counts) else None,
-            is_beyond_real_run=plan.is_open and number > len(plan.kept_counts),
-            is_sft=cycle in prompts.folder.reference_cycles,
+            prefills={id_: plan.prefills[id_] for id_ in group if plan.prefills.get(id_)},
         )
         for number, group in enumerate(plan.groups, 1)
     ]
-
-
-class _CyclePlan(NamedTuple):
-    groups: list[dict[str, int]]
-    """For each update, the number of samples by prompt id."""
-    prefills: dict[str, str]
-    kept_counts: Sequence[int] = ()
-    """In a control run, how many samples the real run kept in each update."""
-    is_open: bool = False
-    """In a control run, whether the real run has ended within this cycle, after the updates of `kept_counts`."""
-
-
-def _divide_cycle(prompts: TrainingPrompts, cycle: int, outcomes: Mapping[str, PromptOutcome]) -> list[dict[str, int]]:
-    raft = prompts.config.raft
-    is_sft = cycle in prompts.folder.reference_cycles
-    ids = prompts.shuffle(cycle) if raft.update_size else prompts.choose(cycle)
-    samples = 1 if is_sft else raft.samples_per_prompt
-    counts = allocate_samples(ids, samples, outcomes if raft.dynamic_sampling else {}, cycle)
-    if not raft.update_size:
-        return [counts]
-
-    samples_per_update = raft.update_size * raft.samples_per_prompt
-    if is_sft:
-        return _split_references(counts, samples_per_update, prompts.folder.read_updates([cycle]))
-    return split_evenly(counts, samples_per_update)
-
-
-def _follow_run(prompts: TrainingPrompts, cycle: int, control_of: Path, own: _CyclePlan) -> _CyclePlan:
-    """Copy a control run's plan from the real run. If that has no updates in this cycle, use the `own` groups."""
-    run = RunFolder.read(control_of)
-    updates = run.read_updates([cycle])
-    is_open = run.has_begun(cycle) and "trained" not in run.cycle(cycle)
-    if is_open and not updates:
-        if cycle == 1:
-            raise BadInput(f"{control_of} (raft.control_of) has not finished an update: continue that run first")
-        return own._replace(is_open=True)
-
-    prefills = {id_: text for update in updates for id_, text in update.get("openings", {}).items()}
-    if not prompts.config.raft.update_size:
-        kept_count = sum(1 for _ in run.rows(cycle, "kept").read())
-        return _CyclePlan(own.groups, prefills, [kept_count])
-    if not updates:
-        return _CyclePlan(own.groups, prefills)
-
-    groups = [update["prompts"] for update in updates]
-    _require_prompts(prompts, groups, control_of)
-    followed = _CyclePlan(groups, prefills, [update["kept"] for update in updates])
-    return _add_rest_of_cycle(followed, own) if is_open else followed
-
-
-def _add_rest_of_cycle(followed: _CyclePlan, own: _CyclePlan) -> _CyclePlan:
-    """Append the updates that the real run has yet to do.
-
-    The control stops before them. It plans them because an update's place in its cycle affects sampling and training.
-    """
-    sampled_ids = {id_ for group in followed.groups for id_ in group}
-    rest = [{id_: count for id_, count in group.items() if id_ not in sampled_ids} for group in own.groups]
-    rest_prefills = {id_: text for id_, text in own.prefills.items() if id_ not in sampled_ids}
-
-    groups = [*followed.groups, *filter(None, rest)]
-    return _CyclePlan(groups, followed.prefills | rest_prefills, followed.kept_counts, is_open=True)
-
-
-def _split_references(counts: Mapping[str, int], size: int, done: Sequence[UpdateEntry]) -> list[dict[str, int]]:
-    """Split an SFT epoch into updates. Finished updates that an earlier release split differently are kept."""
-    size = min(size, MAX_UPDATE_REFERENCES)
-    groups = split_evenly(counts, size)
-    finished = [update["prompts"] for update in done]
-    if finished == groups[: len(finished)]:
-        return groups
-
-    trained_ids = {id_ for group in finished for id_ in group}
-    remaining_ids = [id_ for id_ in counts if id_ not in trained_ids]
-    offsets = range(0, len(remaining_ids), size)
-    remaining_groups = [dict.fromkeys(remaining_ids[offset : offset + size], 1) for offset in offsets]
-    return finished + remaining_groups
-
-
-def _require_prompts(prompts: TrainingPrompts, groups: Sequence[Mapping[str, int]], control_of: Path) -> None:
-    unknown = [id_ for group in groups for id_ in group if id_ not in prompts.by_id]
-    if unknown:
-        raise BadInput(
-            f"{control_of} (raft.control_of) was trained on prompts that this run does not have, such as "
-            f"{unknown[0]!r}: give both the same prompts"
-        )
 
 
 def _plan_prefills(prompts: TrainingPrompts, outcomes: Mapping[str, PromptOutcome]) -> dict[str, str]:
@@ -302,7 +221,7 @@ def _find_latest_outcomes(history: Sequence[UpdateEntry]) -> dict[str, PromptOut
     outcomes: dict[str, PromptOutcome] = {}
     for row in history:
         for id_, samples in row["prompts"].items():
-            outcomes[id_] = PromptOutcome(samples, solved=0, prefill=row.get("openings", {}).get(id_, ""))
+            outcomes[id_] = PromptOutcome(samples, solved=0, prefill=row["openings"].get(id_, ""))
         for id_, solved in row["solved"].items():  # a paused answer ends in a later update than its prompt's
             outcomes[id_] = outcomes[id_]._replace(solved=outcomes[id_].solved + solved)
     return outcomes

@@ -20,13 +20,13 @@ import logging
 import math
 import shutil
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from haloforge.core.records import TrainingExample
+from haloforge.core.records import Task, TrainingExample
 from haloforge.engine.sync_check import (
     ExactReport,
     MergedModel,
@@ -45,12 +45,10 @@ from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import Generator, Scores, Trainer
 from haloforge.run.loop.sync_tokens import (
     CONTEXT_TOKENS,
-    NOISE_CONTEXT_KEY,
     decode_and_score,
     make_start_tokens,
     select_sampled_tokens,
 )
-from haloforge.run.loop.training_prompts import TrainingPrompts
 from haloforge.trainer.scaling import scale_adapter
 
 log = logging.getLogger("haloforge")
@@ -82,7 +80,9 @@ class WeightSync:
     engines: Sequence[Generator]
     """The generator's individual engines, each of which is checked."""
     trainer: Trainer
-    prompts: TrainingPrompts
+    prompts: Mapping[str, Task]
+    count_samples: Callable[[int], int]
+    """Returns the size of a cycle, given its number."""
     folder: RunFolder
     monitor: Monitor
     start_adapter: Path | None
@@ -290,7 +290,7 @@ class WeightSync:
         return await asyncio.gather(*(engine.score(sequences) for engine in self.engines))
 
     def _select_sequences(self, cycle: int) -> list[TrainingExample]:
-        return select_sampled_tokens(self.folder, cycle, self.prompts.count_samples(max(1, cycle)))
+        return select_sampled_tokens(self.folder, cycle, self.count_samples(max(1, cycle)))
 
     def _select_noise_sequences(self, cycle: int) -> list[TrainingExample]:
         """Choose the samples on which the noise is measured. There are none once it is known or training has begun."""
@@ -305,7 +305,7 @@ class WeightSync:
         with self.monitor.sheet.spend("proofs"):
             trainer_scores = await self.trainer.score(sequences, "current")
         noise = max(rms_difference(logprobs, trainer_scores.logprobs) for logprobs in engine_scores)
-        self.folder.statistics["run"] |= {"noise": _find_margin(sequences) * noise, NOISE_CONTEXT_KEY: CONTEXT_TOKENS}
+        self.folder.statistics["run"] |= {"noise": _find_margin(sequences) * noise, "noise_context": CONTEXT_TOKENS}
         self.folder.save()
 
     # ── at the start of a run ───────────────────────────────────────────────────────────────────────────────────
@@ -326,7 +326,7 @@ class WeightSync:
         start_time = time.monotonic()
         adapter = self.start_adapter or self.folder.path / "random"
         with monitor.progress.during(monitor.make_stage(STAGE_NAME, 0)), monitor.sheet.spend("proofs"):
-            sequences = await make_start_tokens(self.generator, self.prompts.by_id, is_random=not self.start_adapter)
+            sequences = await make_start_tokens(self.generator, self.prompts, is_random=not self.start_adapter)
             all_base_scores = await self._score_in_each_engine(sequences)
             trainer_scores, trainer_base_scores = await self._score_start_in_trainer(sequences, adapter)
 

@@ -80,7 +80,7 @@ SKIP_REASONS = {
 
 def read_unfinished(update: UpdateEntry) -> Counter[str]:
     """Return the numbers of an update's answers that the token limit or the check for repetition ended."""
-    counts = update.get("unfinished", update["left_out"])  # earlier releases counted only those that were left out
+    counts = update["unfinished"]
     return Counter({reason: count for reason, count in counts.items() if reason in (*AT_TOKEN_LIMIT, REPETITIVE)})
 
 

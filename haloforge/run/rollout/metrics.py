@@ -35,21 +35,32 @@ def name_criterion(prompts: Mapping[str, Task]) -> str:
 def summarise_samples(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> CycleEntry:
     """Rates and counts of one cycle's training samples, for raft_statistics.json."""
     decided = select_decided(verified)
+    rates: CycleEntry = {
+        "pass_rate": None if name_criterion(prompts) == REWARD else _compute_mean_score(decided, prompts),
+        "compile_rate": _compute_compile_rate(decided, prompts),
+        "outcomes": count_prompt_outcomes(decided, prompts),
+    }
+    return tally_samples(verified, prompts) | rates
+
+
+def _compute_mean_score(decided: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> float | None:
+    scores = [get_score(judged, prompts[judged.sample.prompt_id]) for judged in decided]
+    return fmean(scores) if scores else None
+
+
+def tally_samples(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> CycleEntry:
+    """The figures of a cycle's samples that do not depend on who wrote them."""
+    decided = select_decided(verified)
     results = [judged.result for judged in verified]
     good_ids = find_good(decided, prompts)
     good = [judged for judged in decided if judged.sample.id in good_ids]
-
     criterion = name_criterion(prompts)
-    scores = [get_score(judged, prompts[judged.sample.prompt_id]) for judged in decided]
-    mean_score = fmean(scores) if scores else None
 
     return {
         "samples": len(verified),
         "verified": len(decided),
         "criterion": criterion,
-        "pass_rate": None if criterion == REWARD else mean_score,
-        "mean_reward": mean_score if criterion == REWARD else None,
-        "compile_rate": _compute_compile_rate(decided, prompts),
+        "mean_reward": _compute_mean_score(decided, prompts) if criterion == REWARD else None,
         "undecided_because": find_commonest_reason(verified),
         "statuses": _count(result.status for result in results),
         "verified_by": count_by_node(verified),
@@ -57,7 +68,6 @@ def summarise_samples(verified: Sequence[VerifiedSample], prompts: Mapping[str, 
         "refused": count_refused(verified),
         "finish_reasons": _count(judged.sample.finish_reason for judged in verified),
         "prompts_solved": len({judged.sample.prompt_id for judged in good}),
-        "outcomes": count_prompt_outcomes(decided, prompts),
         "distinct_solutions": len(drop_duplicates(good)),
         "timeout_share": _compute_timeout_share(decided),
         "tokens": sum(len(judged.sample.token_ids) for judged in verified),

@@ -115,6 +115,7 @@ class RolloutRunner:
         while_generating: Callable[[], AbstractContextManager[None]] = nullcontext,
         on_requested: Callable[[], None] = lambda: None,
         on_paused: Callable[[Sample], None] = lambda _: None,
+        given: Sequence[Sample] = (),
     ) -> Rollout:
         """Generate and verify the requested samples that `rows` lacks, within a stage that is already running.
 
@@ -124,11 +125,13 @@ class RolloutRunner:
             while_generating: a context that surrounds each request.
             on_requested: called once the generator has the last request.
             on_paused: gets each answer that has used up its request's budget. It is not stored or verified here.
+            given: samples that do not come from the generator. They are stored and verified with the others.
         """
         filling = _Filling(self, rows, prompts, stage, faults or self.make_fault_counter(), while_generating, on_paused)
         busy_before = self.verifier.busy_seconds()
         start = time.monotonic()
 
+        filling.take(given)
         await filling.run(requests, on_requested)
 
         busy = self.verifier.busy_seconds()
@@ -163,6 +166,15 @@ class _Filling:
         """The batches that wait to be verified. None tells the workers to stop."""
         in_flight = self.runner.in_flight
         self._backlog = Backlog(high=in_flight, low=max(4 * self.runner.verifier.slots, in_flight // 4))
+
+    def take(self, samples: Iterable[Sample]) -> None:
+        """Store finished samples, and queue each for a verdict of its own."""
+        for sample in samples:
+            self.asked.append(sample.id)
+            if sample.id not in self.rows.samples:
+                self.stage.generated += 1
+                self.rows.add_sample(sample, self.prompts[sample.prompt_id])
+            self._queue_if_complete([sample.id])
 
     async def run(self, requests: Iterable[SampleRequest], on_requested: Callable[[], None]) -> None:
         async with asyncio.TaskGroup() as verifying:

@@ -82,3 +82,16 @@ def test_a_model_that_a_deadline_left_within_a_cycle_keeps_its_figures_and_answe
     assert (tmp_path / "cycle_2_eval_verified_at_1.jsonl").read_bytes() == answers
     assert statistics["checkpoints"][2]["eval"]["heldout"]["greedy"] == 0.9
     assert statistics["cycles"][2]["complete"]
+
+
+def test_updates_of_the_first_releases_are_read_with_todays_keys(tmp_path):
+    play(make(tmp_path, 1))
+    folder = RunFolder.read(tmp_path)
+    (today,) = folder.read_updates([1])
+    first_keys = ("update", "prompts", "solved", "kept", "kept_distinct", "left_out", "tokens", "report")
+    earlier = {key: today[key] for key in first_keys} | {"seconds": {"generate_and_verify": 3.0, "train": 2.0}}
+    folder.rows(1, "updates").path.write_text(json.dumps(earlier) + "\n")
+
+    (upgraded,) = folder.read_updates([1])
+    assert upgraded.keys() == today.keys()
+    assert upgraded["seconds"]["updates"] == 5.0

@@ -62,4 +62,4 @@ def test_a_run_that_was_cut_off_while_it_explored_ends_the_same(tmp_path, genera
 def test_what_cannot_serve_a_scaled_adapter_is_refused():
     settings = {"raft": {"exploration_scale": 0.4}}
     with pytest.raises(BadInput, match="without a restart"):
-        decide_update_size(RaftConfig.model_validate(settings), 100, sync_restarts=True, control_of=None)
+        decide_update_size(RaftConfig.model_validate(settings), 100, sync_restarts=True, inherited_size=None)

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from haloforge.config.raft import EvaluationBlock, RaftEarlyStoppingBlock
-from haloforge.core.errors import RunStopped
+from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.records import NO_CODE
 from haloforge.progress.listeners import format_counts
 from haloforge.progress.stages import ProgressListener
@@ -120,6 +120,15 @@ def test_references_lose_their_fence_if_the_model_writes_code_without_one(tmp_pa
     assert {row["completion"] for row in run.folder.rows(1, "kept").read()} == {trained_on}
 
 
+def test_a_reference_beyond_the_token_limit_counts_as_truncated(tmp_path):
+    run = make(tmp_path, (0.1, 0.6, 0.6))
+    run.config = run.config.with_values({"generation.max_new_tokens": 5})
+    run.references.render = lambda task: ([1], [2] * (6 if task.id == "1" else 5))
+    run.folder.statistics["run"]["bare_references"] = False
+    play(run)
+    assert {"1", "2"} & list_trained(run, 1) == {"2"}
+
+
 def test_the_engine_sleeps_through_a_cycle_on_references(tmp_path):
     async def wake():
         woken_after.append(len(run.trainer.updates))
@@ -224,6 +233,15 @@ def test_a_control_learns_the_same_references_and_then_ignores_the_verdicts(tmp_
     assert list_kinds(play(control)) == ["kept", "dropped", "raft"]
     ours, theirs = ([read_adapter(tmp_path / name / f"cycle_{n}_final") for n in (1, 3)] for name in ("control", "run"))
     assert [one == other for one, other in zip(ours, theirs, strict=True)] == [True, False]
+
+
+def test_a_control_without_the_references_of_its_real_run_is_refused(tmp_path):
+    play(make(tmp_path / "run", (0.1, 0.6, 0.6)))
+    control = make(tmp_path / "control", (0.1, 0.6, 0.6), selection="uniform")
+    control.control_of = tmp_path / "run"
+    control.references = None
+    with pytest.raises(BadInput, match="is SFT on reference solutions, but this command has none"):
+        play(control)
 
 
 def test_the_progress_of_references_is_that_of_their_training(tmp_path):

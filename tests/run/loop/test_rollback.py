@@ -200,8 +200,8 @@ def play_first_night(path, broken, **settings):
     run = make_night(path, broken, **settings)
     validate_update = run.checkpoints.validate_update
 
-    async def end_in_time(cycle):
-        await validate_update(cycle)
+    async def end_in_time(cycle, display):
+        await validate_update(cycle, display)
         if len(cycle.done) == 5:
             raise TimeIsUp
 

@@ -10,13 +10,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from haloforge.config import RaftBlock, RaftConfig
+from haloforge.config import RaftBlock
 from haloforge.core.records import COMPILED, NO_CODE, PASSED, STATUSES, UNDECIDED, UNKNOWN, WRONG_ANSWER
 from haloforge.run.eligibility import find_skip_reasons
-from haloforge.run.loop.selection import select_samples, select_uniform
+from haloforge.run.loop.selection import select_samples
+from haloforge.run.loop.sources.control import select_uniform
 from haloforge.run.loop.update_planning import Update
 from haloforge.run.objectives.raft import select_best
 from haloforge.run.reports.skip_reasons import SKIP_REASONS
+from tests.support.fake_runs import make_run
 from tests.support.fakes import judged, prompt
 
 PROMPTS = {id: prompt(id) for id in ("easy", "hard", "other")}
@@ -39,11 +41,9 @@ def test_only_solved_samples_that_ended_by_themselves_are_kept():
 
 @pytest.mark.parametrize(("limit", "reason"), [(None, "right_but_cut_off"), (64, "overlong")])
 def test_the_runs_own_limit_is_not_blamed_on_max_new_tokens(limit, reason):
-    update = Update(
-        cycle=1, number=1, counts={"easy": 1}, prefills={}, is_last=True, control_count=None, max_tokens=limit
-    )
+    update = Update(cycle=1, number=1, counts={"easy": 1}, prefills={}, is_last=True, max_tokens=limit)
     cut = [judged("easy", 0, finish_reason="length")]
-    assert select_samples(cut, PROMPTS, RaftConfig(), update).left_out == {reason: 1}
+    assert select_samples(cut, PROMPTS, RaftBlock(), update, seed=0).left_out == {reason: 1}
 
 
 def test_each_sample_that_is_left_out_has_the_reason_that_it_would_need_to_change():
@@ -203,13 +203,21 @@ def test_min_samples_fills_up_with_the_best_of_the_other_eligible_ones_only():
 
 
 def select_in_update(samples, raft, **changes):
-    update = replace(Update(1, 1, False, {}, {}, None), **changes)
-    return [one.sample.id for one in select_samples(samples, PROMPTS, RaftConfig(raft=raft), update).kept]
+    update = replace(Update(1, 1, False, {}, {}), **changes)
+    return [one.sample.id for one in select_samples(samples, PROMPTS, raft, update, seed=0).kept]
 
 
-def test_each_cycle_breaks_ties_anew():
-    samples, raft = [judged("easy", i) for i in range(4)], RaftBlock(keep_top_percent=0.25)
-    assert len({select_in_update(samples, raft, cycle=cycle)[0] for cycle in range(1, 40)}) == 4
+def select_in_cycle(run, cycle, samples):
+    run.prompts = PROMPTS
+    source = run.curriculum.make_source(cycle, overlaps=False, is_from_adapter=False)
+    run.folder.close()
+    return [judged.sample.id for judged in source.select(samples, source.plan(1)).kept]
+
+
+def test_each_cycle_breaks_ties_anew(tmp_path):
+    run = make_run(tmp_path, keep_top_percent=0.25)
+    samples = [judged("easy", i) for i in range(4)]
+    assert len({select_in_cycle(run, cycle, samples)[0] for cycle in range(1, 40)}) == 4
 
 
 def test_exploring_keeps_a_prompt_that_is_always_solved_only_with_a_prefill():
@@ -223,9 +231,13 @@ def test_exploring_keeps_a_right_answer_that_ends_in_a_later_update_than_its_pro
 
 
 @pytest.mark.parametrize(("count", "kept"), [(None, 1), (0, 0), (2, 2)])
-def test_a_control_keeps_as_many_as_its_run_even_if_that_kept_none(count, kept):
+def test_a_control_keeps_as_many_as_its_run_even_if_that_kept_none(tmp_path, count, kept):
     samples = [judged("easy", 0), judged("hard", 0, status=WRONG_ANSWER)]
-    assert len(select_in_update(samples, RaftBlock(selection="uniform"), control_count=count)) == kept
+    control = make_run(tmp_path / "control", selection="uniform")
+    if count is not None:
+        (tmp_path / "cycle_1_kept.jsonl").write_text("{}\n" * count)
+        control.control_of = tmp_path
+    assert len(select_in_cycle(control, 1, samples)) == kept
 
 
 def test_a_floating_point_error_does_not_round_a_share_up():

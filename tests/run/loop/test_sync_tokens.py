@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from haloforge.engine.sync_check import RELIABLE_TOKENS
-from haloforge.run.loop.sync_tokens import NOISE_CONTEXT_KEY, select_sampled_tokens
+from haloforge.run.loop.sync_tokens import select_sampled_tokens
 from tests.support.fake_runs import make_run, play
 from tests.support.fakes import FakeGenerator
 
@@ -36,5 +36,7 @@ def test_noise_from_few_tokens_gets_a_margin(run):
 
 
 def test_a_run_whose_noise_was_measured_on_whole_samples_goes_on_with_those(run):
-    del run.folder.statistics["run"][NOISE_CONTEXT_KEY]
+    del run.folder.statistics["run"]["noise_context"]
+    run.folder.save()
+    run.folder.load()
     assert [len(one.token_ids) for one in select_sampled_tokens(run.folder, 1, 40)] == [152, 152]

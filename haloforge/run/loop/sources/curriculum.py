@@ -1,0 +1,222 @@
+"""Chooses the source of each cycle's samples, and the checkpoint that RAFT starts from.
+
+References can teach far more than a model's own answers, or do harm, and only validation tells which. So SFT gets up to
+three cycles, and a significant regression ends it at once. RAFT then starts from the best checkpoint, which may be the
+starting model.
+
+A control run copies these decisions from its real run, so that the two differ only in RAFT's selection.
+"""
+
+from __future__ import annotations
+
+import logging
+from pathlib import Path
+from typing import Any
+
+from haloforge.config.deadline import Deadline
+from haloforge.core.errors import BadInput
+from haloforge.core.records import NO_CODE
+from haloforge.judge.answers.turns import shows_thought
+from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import Checkpoint, count_samples, get_split
+from haloforge.run.loop.checkpoints import Checkpoints
+from haloforge.run.loop.policy import SamplingPolicy
+from haloforge.run.loop.sources.base import SampleSource
+from haloforge.run.loop.sources.control import ControlReferenceSource, ControlSource, UniformSource, have_same_start
+from haloforge.run.loop.sources.model import ModelSource
+from haloforge.run.loop.sources.references import References, ReferenceSource
+from haloforge.run.loop.stopping import count_cycles, count_cycles_with_updates
+from haloforge.run.loop.training_prompts import TrainingPrompts
+from haloforge.run.loop.update_planning import UpdateSize, read_update_size
+
+log = logging.getLogger("haloforge")
+
+MAX_CYCLES = 3
+MIN_REFERENCES = 32
+"""Fewer references than this could hardly show a gain on validation tasks that were drawn from the whole file."""
+
+
+def choose_curriculum(prompts: TrainingPrompts, references: References | None, control_of: Path | None) -> Curriculum:
+    if control_of:
+        return ControlCurriculum(prompts, references, RunFolder.read(control_of))
+    return Curriculum(prompts, references, leader=prompts.folder)
+
+
+class Curriculum:
+    """The course of a run that makes its own decisions."""
+
+    def __init__(self, prompts: TrainingPrompts, references: References | None, leader: RunFolder) -> None:
+        self._prompts = prompts
+        self._config = prompts.config
+        self._folder = prompts.folder
+        self._references = references
+        self.leader = leader
+        """The run whose stored decisions apply: this one itself, or a control's real run."""
+
+    # ── the whole run ───────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def inherited_update_size(self) -> UpdateSize | None:
+        """What `raft.prompts_per_update: auto` means, if another run has decided that."""
+        return None
+
+    @property
+    def same_start(self) -> RunFolder | None:
+        """Another run, whose samples of the starting model can be reused."""
+        return None
+
+    def count_cycles(self, deadline: Deadline | None) -> int | None:
+        """Return the number of cycles that this command trains up to. None: it trains until the deadline."""
+        return count_cycles(self._folder, self._config, deadline)
+
+    def count_samples(self, cycle: int) -> int:
+        """Return a cycle's size, by which the cost of checks and evaluations is judged."""
+        if self._references and self.is_trial(cycle):
+            return len(self._references.texts) * self._config.raft.samples_per_prompt
+        return self._prompts.count_samples(cycle)
+
+    def is_trial(self, cycle: int) -> bool:
+        """Whether validation decides if the run keeps what it learns in this cycle."""
+        return cycle in self._folder.reference_cycles
+
+    # ── one cycle ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def begin_cycle(self, cycle: int, checkpoints: Checkpoints) -> None:
+        """Decide whether a new cycle is SFT, and end the SFT stage if it is not. RAFT starts with a new optimizer."""
+        folder = self._folder
+        if not folder.has_begun(cycle) and cycle not in folder.reference_cycles:
+            if self._is_sft_epoch(cycle, checkpoints):
+                folder.cycle(cycle)["references"] = "tried"
+                folder.statistics["run"].setdefault("bare_references", cycle == 1 and self._answers_bare())
+                folder.save()
+            elif cycle - 1 in folder.reference_cycles:
+                self._end_sft(checkpoints)
+
+        if cycle not in folder.reference_cycles:
+            folder.remove_training_states(folder.reference_cycles)
+
+    def make_source(self, cycle: int, overlaps: bool, is_from_adapter: bool) -> SampleSource:
+        """Return the source of a cycle that has begun.
+
+        Args:
+            overlaps: generator and trainer can work at the same time.
+            is_from_adapter: the run began from an adapter.
+        """
+        if cycle in self._folder.reference_cycles:
+            return self._make_reference_source(cycle, self._get_references(cycle))
+
+        history = self.leader.read_updates(self._folder.list_sampled_cycles(cycle))
+        return self._make_model_source(SamplingPolicy(self._prompts, cycle, int(overlaps), is_from_adapter, history))
+
+    def _make_model_source(self, policy: SamplingPolicy) -> SampleSource:
+        if self._config.raft.selection == "uniform":
+            return UniformSource(self._prompts, policy)
+        return ModelSource(self._prompts, policy)
+
+    def _make_reference_source(self, cycle: int, references: References) -> SampleSource:
+        return ReferenceSource(self._prompts, cycle, references)
+
+    def _get_references(self, cycle: int) -> References:
+        """Return the references, without Markdown fences if the model itself answers without them."""
+        if self._references is None:
+            raise BadInput(
+                f"cycle {cycle} of {self.leader.path} is SFT on reference solutions, but this command has none: give "
+                "it the same tasks, raft.references and raft.teacher_answers"
+            )
+        is_bare = self._folder.statistics["run"].get("bare_references")
+        return self._references.without_fences if is_bare else self._references
+
+    # ── the trial of the references ─────────────────────────────────────────────────────────────────────────────
+
+    def _is_sft_epoch(self, cycle: int, checkpoints: Checkpoints) -> bool:
+        folder = self._folder
+        if self._references is None:
+            return False
+        if cycle == 1:
+            obstacle = self._find_obstacle(self._references, checkpoints)
+            log.info(
+                f"skipping SFT on reference solutions: {obstacle}"
+                if obstacle
+                else "starting with SFT on the reference solutions"
+            )
+            return not obstacle
+
+        is_running = folder.reference_cycles.get(cycle - 1) in ("tried", "kept") and folder.cycle(cycle - 1)["trained"]
+        is_last = cycle == folder.statistics["run"]["num_cycles"]
+        has_regressed = checkpoints.find_regression(count_samples(folder.statistics, cycle - 1))
+        return is_running and cycle <= MAX_CYCLES and not is_last and not has_regressed
+
+    def _find_obstacle(self, references: References, checkpoints: Checkpoints) -> str | None:
+        """Return the reason for skipping SFT on the references, or None if there is none."""
+        statistics = self._folder.statistics
+        if statistics["run"]["num_cycles"] == 1:
+            return "the last cycle is always RAFT, so it needs --cycles 2 or more"
+        if not checkpoints.tasks:
+            return "there are no validation tasks to tell whether it helps"
+        if len(references.texts) < MIN_REFERENCES and not get_split(statistics)["validation_set"]:
+            return f"{len(references.texts)} of them are too few"
+
+        # References without reasoning would train a thinking model to stop thinking.
+        model_thinks = any(shows_thought(row["completion"]) for row in self._read_start_answers())
+        references_think = all(map(shows_thought, references.texts.values()))
+        if model_thinks and not references_think and self._config.raft.references is not True:
+            return "the model writes reasoning traces, and some of them have none; see raft.references"
+        return None
+
+    def _answers_bare(self) -> bool:
+        """Whether the model mostly writes its code without a Markdown fence. If so, the references get none either."""
+        answers_with_code = [row["completion"] for row in self._read_start_answers() if row["status"] != NO_CODE]
+        fenced_count = sum("```" in answer for answer in answers_with_code)
+        return fenced_count < len(answers_with_code) / 2
+
+    def _read_start_answers(self) -> list[dict[str, Any]]:
+        _, verdicts = self._folder.validation_rows(Checkpoint(0))
+        return list(verdicts.read())
+
+    def _end_sft(self, checkpoints: Checkpoints) -> None:
+        """Choose the checkpoint that RAFT starts from, and mark the SFT epochs after it as dropped."""
+        best = self._choose_raft_start(checkpoints)
+        for number in self._folder.reference_cycles:
+            self._folder.cycle(number)["references"] = "kept" if number <= best.cycle else "dropped"
+        if best.update:
+            self._folder.cycle(best.cycle)["kept_update"] = best.update
+
+        checkpoints.store()
+        log.info("SFT has ended, and RAFT starts from the best checkpoint: the model %s", best.moment)
+
+    def _choose_raft_start(self, checkpoints: Checkpoints) -> Checkpoint:
+        return checkpoints.roll_back()
+
+
+class ControlCurriculum(Curriculum):
+    """The course of a control run. Its leader is the real run."""
+
+    @property
+    def inherited_update_size(self) -> UpdateSize:
+        return read_update_size(self.leader)
+
+    @property
+    def same_start(self) -> RunFolder | None:
+        return self.leader if have_same_start(self._folder, self.leader) else None
+
+    def count_cycles(self, deadline: Deadline | None) -> int:
+        return self._config.raft.num_cycles or max(1, count_cycles_with_updates(self.leader))
+
+    def _make_model_source(self, policy: SamplingPolicy) -> SampleSource:
+        return ControlSource(self._prompts, policy, self._read_real_run())
+
+    def _make_reference_source(self, cycle: int, references: References) -> SampleSource:
+        return ControlReferenceSource(self._prompts, cycle, references, self._read_real_run())
+
+    def _read_real_run(self) -> RunFolder:
+        """Read it again for each cycle, because it may still be training."""
+        return RunFolder.read(self.leader.path)
+
+    def _is_sft_epoch(self, cycle: int, checkpoints: Checkpoints) -> bool:
+        return cycle in self.leader.reference_cycles
+
+    def _answers_bare(self) -> bool:
+        return bool(self.leader.statistics["run"].get("bare_references"))
+
+    def _choose_raft_start(self, checkpoints: Checkpoints) -> Checkpoint:
+        return self.leader.raft_start

@@ -111,7 +111,7 @@ def _create_generators(cluster: Cluster, start: StartPoint, plan: ClusterPlan, b
 
 
 def _admit_joining_nodes(cluster: Cluster, plan: ClusterPlan, pool: VerifierPool) -> AbstractAsyncContextManager[None]:
-    return admit_joining_nodes(cluster, pool, plan.languages, plan.config.verifiers.count, plan.prompts)
+    return admit_joining_nodes(cluster, pool, plan.languages, plan.config.verifiers.count, plan.tasks)
 
 
 def order_engine(start: StartPoint, plan: ClusterPlan, base: str, number: int = 0) -> EngineOrder:

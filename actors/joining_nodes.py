@@ -26,7 +26,7 @@ async def admit_joining_nodes(
     pool: VerifierPool,
     languages: Sequence[str],
     max_verifiers: int | None,
-    prompts: Collection[Task] = (),
+    tasks: Collection[Task] = (),
 ) -> AsyncIterator[None]:
     """Watch for joining nodes while the block runs. An unusable node causes a warning, never an error.
 
@@ -40,7 +40,7 @@ async def admit_joining_nodes(
             surveyed = await survey_node(node, pool.kind, pool.arguments, languages, pool.code, self_test=True)
             if surveyed.lacks:
                 return
-            await send_images(cluster, [node], prompts)
+            await send_images(cluster, [node], tasks)
         except HaloforgeError as e:
             log.warning("no verifier on %s: %s", node, e)
             return

@@ -54,7 +54,7 @@ class ClusterPlan:
     """Each node's `describe_process`, by address, for versions.json."""
     verifier_fingerprints: Fingerprints
     extra_engines: tuple[tuple[Node, GpuPlan], ...] = ()
-    prompts: Collection[Task] = ()
+    tasks: Collection[Task] = ()
     languages: Sequence[str] = ()
     """The programming languages that the prompts use."""
     variables: Mapping[str, str] = field(default_factory=dict)
@@ -74,7 +74,7 @@ async def plan_cluster(
     cluster: Cluster,
     config: RaftConfig,
     model_dir: str,
-    prompts: Collection[Task],
+    tasks: Collection[Task],
     prompt_tokens: int,
     sizes: PromptSizes = UNKNOWN_PROMPTS,
     trains: bool = True,
@@ -94,7 +94,7 @@ async def plan_cluster(
         await cluster.wait_for_gpus(needed_gpus, f"placement {placement.mode}")
     generator, trainer = _choose_nodes(cluster, config, trains)
 
-    languages = languages_of(task for task in prompts if not task.place)  # a mined project has its own tools
+    languages = languages_of(task for task in tasks if not task.place)  # a mined project has its own tools
     surveyed = await survey_cluster(cluster, config.verifier.type, build_verifier_arguments(config), languages)
     by_node = {survey.node: survey for survey in surveyed}
     check_packages("generator", by_node[generator])
@@ -180,15 +180,15 @@ async def plan_cluster(
         cpus=cpus,
         gpus=gpus,
         max_model_len=compute_sequence_limit(config, model_dir, prompt_tokens),
-        images=count_max_images(prompts),
+        images=count_max_images(tasks),
         nodes=_describe_nodes(surveyed),
         verifier_fingerprints={survey.node.ip: survey.fingerprint for survey in surveyed if survey.node in verifiers},
         extra_engines=extra_engines,
-        prompts=prompts,
+        tasks=tasks,
         languages=languages,
         variables={**engine_device.variables, **trainer_device.variables},
     )
-    await send_images(cluster, {generator, trainer, *verifiers, *dict(extra_engines)}, prompts)
+    await send_images(cluster, {generator, trainer, *verifiers, *dict(extra_engines)}, tasks)
     return plan
 
 

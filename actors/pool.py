@@ -117,13 +117,13 @@ class VerifierPool:
         """Wait until all verifiers have started, and return their `describe_process`."""
         return await asyncio.gather(*(worker.verifier.start() for worker in self._workers))
 
-    async def verify(self, sample: Sample, prompt: Task) -> VerifyResult:
+    async def verify(self, sample: Sample, task: Task) -> VerifyResult:
         """Return the sample's verdict, or `infra_error` after repeated verifier errors.
 
         Raises:
             ProcessLost: no verifier is left.
         """
-        answer = Answer(sample.text, prompt, id=sample.id)
+        answer = Answer(sample.text, task, id=sample.id)
         return await self.judge_answer(answer, format_call_name("verify", sample.id, sample.cycle))
 
     async def judge_answer(self, answer: Answer, call: str = "verify") -> VerifyResult:

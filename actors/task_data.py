@@ -96,9 +96,9 @@ async def send_database(node: Node, database: Database) -> None:
     await run_on_node(node, "keep database", databases.finish_transfer, transfer, database.digest)
 
 
-async def send_images(cluster: Cluster, nodes: Iterable[Node], prompts: Iterable[Task]) -> None:
+async def send_images(cluster: Cluster, nodes: Iterable[Node], tasks: Iterable[Task]) -> None:
     """Send each node those images of the prompts that it does not have yet."""
-    images = list({image.digest: image for prompt in prompts for image in prompt.images}.values())
+    images = list({image.digest: image for task in tasks for image in task.images}.values())
     if not images:
         return
 

@@ -26,7 +26,7 @@ from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.progress.stages import ProgressListener, Stage
 from haloforge.run.folders.run import TRAINING_FILES, RunFolder
 from haloforge.run.loop.run import RaftRun
-from haloforge.run.loop.training_prompts import make_training_example
+from haloforge.run.loop.training_tasks import make_training_example
 
 TARGET = 1.15
 
@@ -69,12 +69,12 @@ async def measure(rounds: int, prompts: int) -> None:
     with tempfile.TemporaryDirectory() as scratch, connect("bench") as cluster:
         assert prepared.first_prompt is not None
         share = await plan_cluster(
-            cluster, config, prepared.start.base_dir, prepared.every_prompt, prepared.first_prompt.longest_tokens
+            cluster, config, prepared.start.base_dir, prepared.every_task, prepared.first_prompt.longest_tokens
         )
         start = await ensure_trained(prepared.start, cluster, TrainingPlacement(share.trainer), ProgressListener())
         async with start_actors(cluster, start, share) as members:
             generator, judge, trainer = members.generator, members.verifier, members.trainer
-            chosen = dict(islice(prepared.prompts.items(), prompts))
+            chosen = dict(islice(prepared.tasks.items(), prompts))
             times: dict[str, list[float]] = {"generate": [], "verify": [], "both": []}
             swaps: list[float] = []
 
@@ -82,7 +82,7 @@ async def measure(rounds: int, prompts: int) -> None:
                 run_folder = RunFolder(Path(scratch) / f"{name}-{cycle}")
                 run_folder.open()
                 run = RaftRun(config, run_folder, chosen, {}, generator, judge, trainer, cache=VerdictCache())
-                requests = run.training_prompts.make_requests(cycle)
+                requests = run.training_tasks.make_requests(cycle)
                 began = time.monotonic()
                 stage = Stage("generate & verify", cycle)
                 files = [run_folder.rows(cycle, name) for name in TRAINING_FILES]

@@ -75,7 +75,7 @@ def main() -> None:
         with tempfile.TemporaryDirectory() as folder:
             generator = WaitingGenerator()
             run = make_small(Path(folder, "run"), generator, WaitingVerifier(), WaitingTrainer(), overlaps, **raft)
-            run.prompts, run.held_out = {str(n): prompt(str(n)) for n in range(PROMPTS)}, {}
+            run.tasks, run.held_out = {str(n): prompt(str(n)) for n in range(PROMPTS)}, {}
             run.config.generation.batch_size = PROMPTS_PER_UPDATE
             began = time.monotonic()
             asyncio.run(run_raft(run))

@@ -29,7 +29,7 @@ from haloforge.processes.tuning import THREAD_WAITING
 from haloforge.rewards import load_rows, make_code_reward
 from haloforge.rewards.settings import RewardSettings
 from haloforge.run.folders.run import RunFolder, parse_sample_row
-from haloforge.run.loop.training_prompts import make_training_example
+from haloforge.run.loop.training_tasks import make_training_example
 from haloforge.run.objectives.raft import select_best
 from haloforge.trainer.model_trainer import ModelTrainer
 from haloforge.trainer.settings import build_raft_update, build_trainer_settings

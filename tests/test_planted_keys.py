@@ -130,7 +130,7 @@ def given(monkeypatch):
         listeners = ListenerGroup(ProgressFile(folder.path), *tracking.start_trackers(config, folder.path))
         with closing_progress(listeners):
             ports = (FakeGenerator(), pool, FakeTrainer())
-            yield RaftRun(config, folder, prepared.prompts, prepared.held_out, *ports, progress=listeners)
+            yield RaftRun(config, folder, prepared.tasks, prepared.held_out, *ports, progress=listeners)
 
     monkeypatch.setattr(raft_setup, "set_up_run", set_up_run)
     monkeypatch.setattr(tracking, "require_extra", lambda _: None)

@@ -53,10 +53,10 @@ class Asker:
 
     async def _chat(self, request: SampleRequest) -> Reply:
         generation = self.config.generation
-        prompt = request.prompt
-        messages: list[Any] = format_messages(build_conversation(prompt.text, generation.system_prompt, prompt.before))
-        if prompt.images:
-            messages[-1]["content"] = [*_encode_images(prompt), {"type": "text", "text": prompt.text}]
+        task = request.prompt
+        messages: list[Any] = format_messages(build_conversation(task.text, generation.system_prompt, task.before))
+        if task.images:
+            messages[-1]["content"] = [*_encode_images(task), {"type": "text", "text": task.text}]
 
         sampling = self._describe_sampling(request, tuple(generation.stop))
         if variables := self.config.model.chat_template_kwargs:
@@ -73,13 +73,13 @@ class Asker:
 
     async def _complete(self, request: SampleRequest) -> Reply:
         generation = self.config.generation
-        prompt = request.prompt
+        task = request.prompt
         form = request.form
         stops = (*generation.stop, *form.stop)
-        text = prompt.text
+        text = task.text
         if not form.continues:
             stops += (PLAIN_STOP,)
-            text = format_plain_prompt(build_conversation(text, generation.system_prompt, prompt.before))
+            text = format_plain_prompt(build_conversation(text, generation.system_prompt, task.before))
 
         sampling = self._describe_sampling(request, stops)
         reply = await self.client.complete(text + form.prefill, max_tokens=request.max_new_tokens, **sampling)
@@ -121,9 +121,9 @@ def find_fillable_gap(task: Task) -> Gap | None:
     return form.gap if form.infills else None
 
 
-def _encode_images(prompt: Task) -> list[dict[str, Any]]:
+def _encode_images(task: Task) -> list[dict[str, Any]]:
     parts = []
-    for image in prompt.images:
+    for image in task.images:
         mime_type = mimetypes.guess_type(image.path)[0] or "image/png"
         encoded = base64.b64encode(read_image(image)).decode()
         parts.append({"type": "image_url", "image_url": {"url": f"data:{mime_type};base64,{encoded}"}})

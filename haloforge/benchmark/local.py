@@ -159,9 +159,9 @@ async def _sample_and_verify(
         start_job(folder.path.name, config.cluster, quiet, watch, ProgressFile(folder.path)) as (cluster, progress),
         AsyncExitStack() as exit_stack,
     ):
-        every_prompt = [*benchmark.tasks.values(), *(prompt for prompt, _ in blanks.values())]
+        every_task = [*benchmark.tasks.values(), *(prompt for prompt, _ in blanks.values())]
         plan = await plan_cluster(
-            cluster, config, start.base_dir, every_prompt, first_prompt.longest_tokens, first_prompt.sizes, trains=False
+            cluster, config, start.base_dir, every_task, first_prompt.longest_tokens, first_prompt.sizes, trains=False
         )
         if plan.gpus.mode == "cpu":
             watch.expect_slow_work()

@@ -255,22 +255,22 @@ def validate(
         raise typer.Exit(EXIT_FAILURES if has_failing_reference else EXIT_DONE)
 
 
-async def audit_with_progress(prompts: list[Task], judge: Judge, mutant_count: int) -> list[AuditFinding]:
+async def audit_with_progress(tasks: list[Task], judge: Judge, mutant_count: int) -> list[AuditFinding]:
     """Audit the prompts' tests while showing progress. Raises BadInput at once if no prompt has a reference."""
     from haloforge.data.audit import audit
 
-    if not any(prompt.reference for prompt in prompts):
+    if not any(task.reference for task in tasks):
         raise BadInput(
             'no prompt has a reference solution to check its tests with: add "reference" (docs/reference/tasks.md)'
         )
-    stage = Stage("try the tests", unit="prompts", total=len(prompts))
+    stage = Stage("try the tests", unit="prompts", total=len(tasks))
 
     def count(finding: AuditFinding) -> None:
         stage.done += 1
         stage.solved += bool(finding.reference and finding.reference.success)
 
     async with show_progress(stage=stage):
-        return await asyncio.to_thread(audit, prompts, judge, mutant_count, count)
+        return await asyncio.to_thread(audit, tasks, judge, mutant_count, count)
 
 
 @app.command()

@@ -140,7 +140,7 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
     cycles = config.raft.num_cycles or f"{config.cycles_without_deadline}, or until a deadline"
     resumes = f", continues after cycle {cycles_done} of {cycles}" if folder.statistics["cycles"] else ""
     samples = len(prepared.training) * config.raft.samples_per_prompt
-    held_out = ", ".join(f"{name} {len(prompts)}" for name, prompts in prepared.test_sets.items()) or "none"
+    held_out = ", ".join(f"{name} {len(tasks)}" for name, tasks in prepared.test_sets.items()) or "none"
 
     show(
         "dry run: nothing was started, and everything but the cluster was checked",

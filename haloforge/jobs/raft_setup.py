@@ -28,7 +28,7 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.changed_reward import store_identity
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.sources.curriculum import Curriculum, choose_curriculum
-from haloforge.run.loop.training_prompts import TrainingPrompts
+from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import decide_update_size, keep_update_size
 from haloforge.run.reports.curves import Curves
 from haloforge.run.reports.overview import Overview, PinnedLine
@@ -87,7 +87,7 @@ async def set_up_run(
         longest_prompt_tokens = prepared.first_prompt.longest_tokens
         sizes = prepared.first_prompt.sizes
         plan = await plan_cluster(
-            cluster, config, prepared.start.base_dir, prepared.every_prompt, longest_prompt_tokens, sizes
+            cluster, config, prepared.start.base_dir, prepared.every_task, longest_prompt_tokens, sizes
         )
         placement = TrainingPlacement(plan.trainer, 1 if plan.gpus.trainer_gpus else 0)
         with sheet.spend("base_model"):
@@ -146,8 +146,8 @@ async def set_up_run(
 
 
 def make_curriculum(config: RaftConfig, prepared: PreparedRun, folder: RunFolder) -> Curriculum:
-    prompts = TrainingPrompts(prepared.training, config, folder)
-    return choose_curriculum(prompts, prepared.references, prepared.control_of)
+    tasks = TrainingTasks(prepared.training, config, folder)
+    return choose_curriculum(tasks, prepared.references, prepared.control_of)
 
 
 def _record_identity(

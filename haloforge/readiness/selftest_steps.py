@@ -109,7 +109,7 @@ def prepare_small_run(config: RaftConfig) -> PreparedRun:
         config = config.with_values({"model.name": ensure_untrained_model()})
     prepared = prepare_run(config)
     prepared.start.fetch_weights()
-    return replace(prepared, prompts=dict(list(prepared.prompts.items())[:PROMPT_COUNT]), held_out={})
+    return replace(prepared, tasks=dict(list(prepared.tasks.items())[:PROMPT_COUNT]), held_out={})
 
 
 def ensure_untrained_model() -> str:
@@ -148,9 +148,7 @@ async def run_with_model(
     longest_prompt = prepared.first_prompt.longest_tokens
     sizes = PromptSizes(PROMPT_COUNT)
     async with steps.timed_step("Load the model") as details:
-        plan = await plan_cluster(
-            cluster, config, prepared.start.base_dir, prepared.every_prompt, longest_prompt, sizes
-        )
+        plan = await plan_cluster(cluster, config, prepared.start.base_dir, prepared.every_task, longest_prompt, sizes)
         actors = await exit_stack.enter_async_context(start_actors(cluster, start, plan))
         trainer_dtype = "bfloat16" if plan.config.hardware.bf16 else "float32"
         details.append(
@@ -163,7 +161,7 @@ async def run_with_model(
     run = RaftRun(
         plan.config,
         folder,
-        prepared.prompts,
+        prepared.tasks,
         {},
         actors.generator,
         actors.verifier,
@@ -174,9 +172,9 @@ async def run_with_model(
 
     async with steps.timed_step("Sample and verify") as details:
         stage = run.monitor.make_stage("generate & verify", 1)
-        requests = run.training_prompts.make_requests(1)
+        requests = run.training_tasks.make_requests(1)
         files = [run.folder.rows(1, name) for name in TRAINING_FILES]
-        rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, files)
+        rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.tasks, files)
         verified = rollout.verified
         tokens_per_second = rollout.tokens / rollout.seconds["generate"]
         solved = sum(answer.result.success for answer in verified)

@@ -27,10 +27,10 @@ def score_sample(judged: VerifiedSample) -> float:
 
 
 def find_skip_reasons(
-    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], raft: RaftBlock
+    verified: Sequence[VerifiedSample], tasks: Mapping[str, Task], raft: RaftBlock
 ) -> dict[str, str | None]:
     """Return, by sample id, why a sample may not be imitated, or None if it may."""
-    good_ids = find_good(verified, prompts)
+    good_ids = find_good(verified, tasks)
     return {judged.sample.id: _find_skip_reason(judged, judged.sample.id in good_ids, raft) for judged in verified}
 
 
@@ -59,9 +59,9 @@ def _find_skip_reason(judged: VerifiedSample, is_good: bool, raft: RaftBlock) ->
     return None if is_enough else skip_reasons.LOW_REWARD
 
 
-def count_unfinished(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> Counter[str]:
+def count_unfinished(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> Counter[str]:
     """Count the answers that the engine ended, by the reason. Some objectives train on them all the same."""
-    good_ids = find_good(verified, prompts)
+    good_ids = find_good(verified, tasks)
     samples = [judged.sample for judged in verified if judged.sample.is_cut_off]
     return Counter(_explain_missing_end(sample, sample.id in good_ids) for sample in samples)
 
@@ -76,14 +76,14 @@ def _explain_missing_end(sample: Sample, is_right: bool) -> str:
 
 
 def list_rewards(
-    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], raft: RaftBlock
+    verified: Sequence[VerifiedSample], tasks: Mapping[str, Task], raft: RaftBlock
 ) -> list[dict[str, float]]:
     """List, for each prompt, the rewards of its samples by id. Samples with an undecided verdict are left out.
 
     A reward function's value is used unchanged. Any other verdict gives 1 if the sample may be imitated and 0 if not,
     so that a program which merely compiles gains nothing.
     """
-    reasons = find_skip_reasons(verified, prompts, raft)
+    reasons = find_skip_reasons(verified, tasks, raft)
 
     def get_reward(judged: VerifiedSample) -> float:
         if judged.result.status == SCORED:

@@ -75,8 +75,8 @@ def test_a_run_on_mbpps_own_file_leaves_its_test_split_out(tmp_path):
     files = {"model": str(tmp_path / "model"), "prompts": str(tmp_path / "mbpp.json")}
     config = RaftConfig.model_validate({**files, "generation": {"max_new_tokens": 8}})
     prepared = prepare_run(config)
-    assert [task.text for task in prepared.prompts.values()] == ["Task 601.\n\n```python\ndef f(n):\n```"]
-    assert prepare_run(config, {"prompts_digest": prepared.prompts_digest}).prompts == prepared.prompts
+    assert [task.text for task in prepared.tasks.values()] == ["Task 601.\n\n```python\ndef f(n):\n```"]
+    assert prepare_run(config, {"prompts_digest": prepared.prompts_digest}).tasks == prepared.tasks
 
 
 def test_the_end_of_a_phrase_of_every_task_and_one_more_word_are_no_leak():
@@ -128,6 +128,6 @@ def test_a_run_that_began_when_a_schema_counted_as_a_leak_keeps_its_prompts(tmp_
     settings = {"generation": {"max_new_tokens": 8}, "evaluation": {"prompts": str(tmp_path / "test.jsonl")}}
     config = RaftConfig.model_validate(files | settings)
     new = prepare_run(config)
-    begun = replace(new, prompts=drop_leaks(new.prompts, new.held_out, skips_boilerplate=False))
-    assert len(begun.prompts) < len(new.prompts) == len(QUESTIONS)
-    assert prepare_run(config, {"prompts_digest": begun.prompts_digest}).prompts == begun.prompts
+    begun = replace(new, tasks=drop_leaks(new.tasks, new.held_out, skips_boilerplate=False))
+    assert len(begun.tasks) < len(new.tasks) == len(QUESTIONS)
+    assert prepare_run(config, {"prompts_digest": begun.prompts_digest}).tasks == begun.tasks

@@ -122,7 +122,7 @@ def test_a_stored_split_stays_whatever_the_settings_and_the_order_of_the_file(tm
     assert choose(tmp_path, dict(reversed(tasks.items())))[1]["test"] == split["test"]
     again, _ = choose(tmp_path, tasks, split, **{"evaluation.holdout": 0.5})
     assert again.held_out == first.held_out
-    assert not first.prompts.keys() & first.held_out["heldout"].keys()
+    assert not first.tasks.keys() & first.held_out["heldout"].keys()
 
 
 def test_the_set_that_selected_in_an_earlier_release_may_be_renamed_to_validation(tmp_path):
@@ -167,9 +167,9 @@ def make_conversations(count):
 
 def test_conversations_that_share_only_their_last_message_are_different_tasks(tmp_path):
     chosen, split = choose(tmp_path, make_conversations(300))
-    assert (len(chosen.prompts), len(split["validation"]), len(split["test"])) == (270, 60, 30)
-    assert drop_leaks(chosen.prompts, chosen.held_out) == chosen.prompts
-    assert find_unused(split, chosen.prompts) == []
+    assert (len(chosen.tasks), len(split["validation"]), len(split["test"])) == (270, 60, 30)
+    assert drop_leaks(chosen.tasks, chosen.held_out) == chosen.tasks
+    assert find_unused(split, chosen.tasks) == []
 
 
 def test_a_conversation_leaks_by_all_of_its_turns():
@@ -200,12 +200,12 @@ def test_a_run_that_left_out_conversations_for_their_last_message_resumes_withou
     files = {"prompts": f"{tmp_path}/tasks.jsonl", "evaluation.prompts": f"{tmp_path}/test.jsonl"}
     config = RaftConfig().with_values({**files, "output_dir": str(tmp_path)})
     chosen, _ = choose_tasks(config, {"prompts_digest": "stored"}, split=make_split())
-    assert "".join(chosen.prompts) == resumed
+    assert "".join(chosen.tasks) == resumed
 
 
 def test_a_resumed_run_keeps_the_conversations_that_it_validates_with(tmp_path):
     first, split = choose(tmp_path, make_conversations(100), output_dir=str(tmp_path))
-    training, validation = separate_validation(split, first.prompts, first.held_out)
+    training, validation = separate_validation(split, first.tasks, first.held_out)
     write_excerpts(tmp_path, training, {"validation": validation, **first.held_out})
 
     config = RaftConfig().with_values({"prompts": f"{tmp_path}/tasks.jsonl", "output_dir": str(tmp_path)})

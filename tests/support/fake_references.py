@@ -41,6 +41,6 @@ def make(path, skills, word="", interval=10**6, **raft):
     trainer.averages = True
     raft = {"num_cycles": len(skills) - 1, "prompts_per_update": 40, "samples_per_prompt": 1, **raft}
     run = make_small(path, Following(answer), trainer=trainer, **raft)
-    run.prompts = TASKS
+    run.tasks = TASKS
     run.references = FakeReferences()
     return validate_on(run, VALIDATION, interval)

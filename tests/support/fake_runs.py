@@ -146,7 +146,7 @@ def make_scored(path, generator=None, verifier=None, trainer=None, **raft):
     run = make_small(
         path, generator or Following(learn), verifier, trainer, held_out={"test": make_tasks("t", 12)}, **raft
     )
-    run.prompts = make_tasks("p", 9)
+    run.tasks = make_tasks("p", 9)
     return validate_on(run, make_tasks("v", 8).values())
 
 

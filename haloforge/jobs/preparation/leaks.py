@@ -19,34 +19,34 @@ MIN_LEAK_CHARACTERS = 40
 """A shorter text may be in the few-shot context by chance, and does not count as a leak."""
 
 
-def drop_benchmark_tasks(prompts: Mapping[str, Task], file: str) -> dict[str, Task]:
+def drop_benchmark_tasks(tasks: Mapping[str, Task], file: str) -> dict[str, Task]:
     """Drop the prompts that are test tasks of a public benchmark. Raises BadInput if none is left."""
-    benchmark_tasks = [prompt for prompt in prompts.values() if prompt.origin.is_measured]
+    benchmark_tasks = [task for task in tasks.values() if task.origin.is_measured]
     if benchmark_tasks:
         summary = f"prompts of {file} are test tasks of {benchmark_tasks[0].origin.set_name}"
-        if len(benchmark_tasks) == len(prompts):
+        if len(benchmark_tasks) == len(tasks):
             raise BadInput(
                 f"all {summary}, for evaluation only. Take other rows, or set train_on_evaluation_data: true"
             )
         log.warning(
             "%d of %d %s, and are not trained on; train_on_evaluation_data: true trains on them",
             len(benchmark_tasks),
-            len(prompts),
+            len(tasks),
             summary,
         )
-    return {id_: prompt for id_, prompt in prompts.items() if not prompt.origin.is_measured}
+    return {id_: task for id_, task in tasks.items() if not task.origin.is_measured}
 
 
 def drop_leaks(
-    prompts: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task]], skips_boilerplate: bool = True
+    tasks: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task]], skips_boilerplate: bool = True
 ) -> dict[str, Task]:
     """Drop the prompts that are near-duplicates of held-out ones, or show the same images.
 
     Raises BadInput if none are left.
     """
-    held_out_texts = [(id_, write_question(prompt)) for group in held_out.values() for id_, prompt in group.items()]
-    ids = list(prompts)
-    texts = [write_question(prompts[id_]) for id_ in ids]
+    held_out_texts = [(id_, write_question(task)) for group in held_out.values() for id_, task in group.items()]
+    ids = list(tasks)
+    texts = [write_question(tasks[id_]) for id_ in ids]
 
     leaks = find_leaks(texts, held_out_texts, one_author=True, skips_boilerplate=skips_boilerplate)
     if leaks:
@@ -65,12 +65,12 @@ def drop_leaks(
         )
 
     leaked_indices = {leak.text_index for leak in leaks}
-    return {id_: prompts[id_] for index, id_ in enumerate(ids) if index not in leaked_indices}
+    return {id_: tasks[id_] for index, id_ in enumerate(ids) if index not in leaked_indices}
 
 
-def find_shown_tasks(prompts: Iterable[Task], candidates: Iterable[Task]) -> list[Task]:
+def find_shown_tasks(tasks: Iterable[Task], candidates: Iterable[Task]) -> list[Task]:
     """Return the candidates whose text or solution is in the few-shot context of one of the prompts."""
-    contexts = {prompt.few_shot for prompt in prompts if prompt.few_shot}
+    contexts = {task.few_shot for task in tasks if task.few_shot}
     if not contexts:
         return []
     context_index = ShownCode(normalise_text("\n".join(turn.text for turn in turns)) for turns in contexts)
@@ -107,9 +107,9 @@ def find_tasks_like_examples(tasks: Sequence[Task]) -> list[Task]:
     return [task for index, task in enumerate(tasks) if groups[index] in example_groups or index in leaked_indices]
 
 
-def refuse_leaked_answers(prompts: Iterable[Task], held_out: Iterable[Task]) -> None:
+def refuse_leaked_answers(tasks: Iterable[Task], held_out: Iterable[Task]) -> None:
     """Raise BadInput if a prompt's few-shot context contains the text or the solution of a held-out task."""
-    if leaked := find_shown_tasks(prompts, held_out):
+    if leaked := find_shown_tasks(tasks, held_out):
         raise BadInput(
             f"the few-shot context contains the text or the solution of the held-out task {leaked[0].id}: remove it"
         )

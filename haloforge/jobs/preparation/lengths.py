@@ -41,7 +41,7 @@ def fit_to_context(config: RaftConfig, base_dir: str) -> RaftConfig:
 
 
 def check_lengths(
-    config: RaftConfig, base_dir: str, prompts: Sequence[Task], forms: Sequence[Form | None] = ()
+    config: RaftConfig, base_dir: str, tasks: Sequence[Task], forms: Sequence[Form | None] = ()
 ) -> RenderedPrompt:
     """Refuse prompts that leave no room for their answer in the context, of which one position is kept for scoring.
 
@@ -60,7 +60,7 @@ def check_lengths(
             f"generation.max_model_len is {limit}, but {base_dir} has a context of {model_context} tokens: lower it"
         )
 
-    has_images = bool(count_max_images(prompts))
+    has_images = bool(count_max_images(tasks))
     if has_images:
         require_vision_model(base_dir)
     tokenizer = load_tokenizer(base_dir, config.model.trust_remote_code, config.model.template)
@@ -73,26 +73,24 @@ def check_lengths(
             f"{limit} tokens: lower it" + (" or raise generation.max_model_len" if limit != model_context else "")
         )
 
-    forms = forms or [None] * len(prompts)
-    lengths = count_prompt_tokens(
-        tokenizer, [prompt.with_few_shot for prompt in prompts], generation.system_prompt, forms
-    )
+    forms = forms or [None] * len(tasks)
+    lengths = count_prompt_tokens(tokenizer, [task.with_few_shot for task in tasks], generation.system_prompt, forms)
     if has_images:
         images = ImageTokenCounter(base_dir, config.model.max_pixels, config.model.trust_remote_code)
-        lengths = [n + images.count_extra_tokens(prompt.images) for prompt, n in zip(prompts, lengths, strict=True)]
+        lengths = [n + images.count_extra_tokens(task.images) for task, n in zip(tasks, lengths, strict=True)]
 
     if room is not None:
-        too_long = [(prompt.id, length) for prompt, length in zip(prompts, lengths, strict=True) if length > room]
+        too_long = [(task.id, length) for task, length in zip(tasks, lengths, strict=True) if length > room]
         if too_long:
             listed = ", ".join(f"{id_} ({length} tokens)" for id_, length in too_long[:3])
             more = ", …" if len(too_long) > 3 else ""
             raise BadInput(
-                f"{len(too_long)} of {len(prompts)} prompts are longer than the {room} tokens left for them "
+                f"{len(too_long)} of {len(tasks)} prompts are longer than the {room} tokens left for them "
                 f"(context {limit}, generation.max_new_tokens {generation.max_new_tokens}): {listed}{more}; "
                 "shorten or remove them, lower generation.max_new_tokens or raise generation.max_model_len"
             )
 
-    first_prompt = prompts[0]
+    first_prompt = tasks[0]
     ids = render_prompt(
         tokenizer, first_prompt.text, generation.system_prompt, first_prompt.before, forms[0], len(first_prompt.images)
     )

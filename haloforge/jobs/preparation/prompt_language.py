@@ -56,24 +56,24 @@ class RenderedPrompt:
         ]
 
 
-def add_language_hint(prompt: Task, languages: Collection[str], system_prompt: str | None = None) -> Task:
+def add_language_hint(task: Task, languages: Collection[str], system_prompt: str | None = None) -> Task:
     """Append the language to the prompt's text, unless it is named already (generation.tell_language)."""
-    language = find_unnamed_language(prompt, languages, system_prompt)
-    return replace(prompt, text=f"{prompt.text.rstrip()}\n\nWrite the answer in {language}.") if language else prompt
+    language = find_unnamed_language(task, languages, system_prompt)
+    return replace(task, text=f"{task.text.rstrip()}\n\nWrite the answer in {language}.") if language else task
 
 
 def describe_missing_hints(
-    prompts: Sequence[Task], languages: Collection[str], system_prompt: str | None = None
+    tasks: Sequence[Task], languages: Collection[str], system_prompt: str | None = None
 ) -> Iterator[str]:
     """Yield a warning for each thing that the model needs to know and the prompts do not say.
 
     Args:
         languages: the languages that the verifier takes.
     """
-    checked = prompts[:MAX_CHECKED_PROMPTS]
-    of = f"of {len(checked)} prompts" if len(checked) == len(prompts) else f"of the first {len(checked)} prompts"
+    checked = tasks[:MAX_CHECKED_PROMPTS]
+    of = f"of {len(checked)} prompts" if len(checked) == len(tasks) else f"of the first {len(checked)} prompts"
 
-    unnamed = _find_missing(checked, lambda prompt: find_unnamed_language(prompt, languages, system_prompt))
+    unnamed = _find_missing(checked, lambda task: find_unnamed_language(task, languages, system_prompt))
     if unnamed:
         yield (
             f"nothing in {len(unnamed)} {of} says in which language to answer: {_list_first(unnamed)}. The model "
@@ -81,7 +81,7 @@ def describe_missing_hints(
             "the setting generation.tell_language=true"
         )
 
-    nameless = _find_missing(checked, lambda prompt: find_unnamed_function(prompt, system_prompt))
+    nameless = _find_missing(checked, lambda task: find_unnamed_function(task, system_prompt))
     if nameless:
         yield (
             f"nothing in {len(nameless)} {of} names the function that their tests call: {_list_first(nameless)}. "
@@ -90,15 +90,15 @@ def describe_missing_hints(
         )
 
 
-def _find_missing(prompts: Sequence[Task], find: Callable[[Task], str | None]) -> list[tuple[Task, str]]:
+def _find_missing(tasks: Sequence[Task], find: Callable[[Task], str | None]) -> list[tuple[Task, str]]:
     """Return (prompt, missing name) for each prompt for which `find` reports something missing."""
-    pairs = [(prompt, find(prompt)) for prompt in prompts]
-    return [(prompt, missing) for prompt, missing in pairs if missing]
+    pairs = [(task, find(task)) for task in tasks]
+    return [(task, missing) for task, missing in pairs if missing]
 
 
-def find_unnamed_language(prompt: Task, languages: Collection[str], system_prompt: str | None) -> str | None:
+def find_unnamed_language(task: Task, languages: Collection[str], system_prompt: str | None) -> str | None:
     """Return the language of the answer, such as "C or C++", if the model is not told it."""
-    declared = parse_language(prompt.language) if prompt.names_language else detect_tests_language(prompt)
+    declared = parse_language(task.language) if task.names_language else detect_tests_language(task)
     if declared:
         accepted = [declared]
     elif len(languages) == 1 or set(languages) == {"c", "cpp"}:
@@ -106,30 +106,30 @@ def find_unnamed_language(prompt: Task, languages: Collection[str], system_promp
     else:  # the verifier takes whatever language the model chooses
         return None
 
-    text = _join_visible_text(prompt, system_prompt)
+    text = _join_visible_text(task, system_prompt)
     if any(names_language(text, language) for language in accepted):
         return None
     return " or ".join(map(get_title, accepted))
 
 
-def find_unnamed_function(prompt: Task, system_prompt: str | None) -> str | None:
+def find_unnamed_function(task: Task, system_prompt: str | None) -> str | None:
     """Return the function that the tests call, if it is certain and the model is not told its name."""
-    names = find_entry_points(prompt) if prompt.entry_point or prompt.tests_kind == "python" else ()
-    text = _join_visible_text(prompt, system_prompt)
+    names = find_entry_points(task) if task.entry_point or task.tests_kind == "python" else ()
+    text = _join_visible_text(task, system_prompt)
     is_named = any(re.search(rf"\b{re.escape(name)}\b", text) for name in names)
     return names[0] if names and not is_named else None
 
 
-def _join_visible_text(prompt: Task, system_prompt: str | None) -> str:
-    return "\n\n".join(filter(None, (system_prompt, *(turn.text for turn in prompt.before), prompt.text)))
+def _join_visible_text(task: Task, system_prompt: str | None) -> str:
+    return "\n\n".join(filter(None, (system_prompt, *(turn.text for turn in task.before), task.text)))
 
 
 def _list_first(pairs: Sequence[tuple[Task, str]]) -> str:
     """List the first prompts with what each lacks. A prompt without an id of its own is named by its text."""
     listed = []
-    for prompt, missing in pairs[:MAX_LISTED]:
-        is_digest = re.fullmatch("[0-9a-f]{16}", prompt.id)
-        name = shorten(prompt.text, 40) if is_digest else prompt.id
+    for task, missing in pairs[:MAX_LISTED]:
+        is_digest = re.fullmatch("[0-9a-f]{16}", task.id)
+        name = shorten(task.text, 40) if is_digest else task.id
         listed.append(f"{name!r} ({missing})")
 
     if len(pairs) > MAX_LISTED:

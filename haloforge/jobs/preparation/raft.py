@@ -51,7 +51,7 @@ class PreparedRun:
     """The checked inputs of a run."""
 
     output: Path
-    prompts: dict[str, Task]
+    tasks: dict[str, Task]
     """The tasks for training, and those that the split has drawn for validation."""
     held_out: dict[str, dict[str, Task]]
     start: StartPoint
@@ -72,28 +72,28 @@ class PreparedRun:
     @cached_property
     def training(self) -> dict[str, Task]:
         """The prompts without the split's validation tasks."""
-        return separate_validation(self.split, self.prompts, self.held_out)[0]
+        return separate_validation(self.split, self.tasks, self.held_out)[0]
 
     @cached_property
     def validation(self) -> dict[str, Task]:
-        return separate_validation(self.split, self.prompts, self.held_out)[1]
+        return separate_validation(self.split, self.tasks, self.held_out)[1]
 
     @property
     def test_sets(self) -> dict[str, dict[str, Task]]:
         return {name: members for name, members in self.held_out.items() if name != self.split["validation_set"]}
 
     @property
-    def every_prompt(self) -> list[Task]:
+    def every_task(self) -> list[Task]:
         """The training prompts and the held-out ones together."""
-        tasks = list(self.prompts.values())
+        tasks = list(self.tasks.values())
         for group in self.held_out.values():
             tasks += group.values()
         return tasks
 
-    def without_prompts(self, reasons: dict[str, str]) -> PreparedRun:
+    def without_tasks(self, reasons: dict[str, str]) -> PreparedRun:
         """A copy without these prompts. Raises BadInput if none are left."""
-        remaining = self.with_groups(lambda group: {id_: prompt for id_, prompt in group.items() if id_ not in reasons})
-        for name, group in (("prompts", remaining.prompts), *remaining.held_out.items()):
+        remaining = self.with_groups(lambda group: {id_: task for id_, task in group.items() if id_ not in reasons})
+        for name, group in (("prompts", remaining.tasks), *remaining.held_out.items()):
             if not group:
                 raise BadInput(
                     f"verifier.drop_untrusted or verifier.skip_bad leaves nothing of {name}; add other prompts, or "
@@ -103,12 +103,12 @@ class PreparedRun:
 
     def with_each(self, change: Callable[[Task], Task]) -> PreparedRun:
         """A copy in which every prompt is changed, the held-out ones too."""
-        return self.with_groups(lambda group: {id_: change(prompt) for id_, prompt in group.items()})
+        return self.with_groups(lambda group: {id_: change(task) for id_, task in group.items()})
 
     def with_groups(self, change: Callable[[dict[str, Task]], dict[str, Task]]) -> PreparedRun:
         """A copy in which the training prompts and each held-out set are changed."""
         held_out = {name: change(group) for name, group in self.held_out.items()}
-        return replace(self, prompts=change(self.prompts), held_out=held_out)
+        return replace(self, tasks=change(self.tasks), held_out=held_out)
 
     def identity(self, config: RaftConfig) -> dict[str, Any]:
         """The settings, and digests of the prompts, the starting model and the user's own reward.
@@ -121,16 +121,16 @@ class PreparedRun:
             digests["reward_digest"] = reward_digest
         return select_identity(config) | digests
 
-    def matches_stored_prompts(self, stored_identity: Mapping[str, Any]) -> bool:
+    def matches_stored_tasks(self, stored_identity: Mapping[str, Any]) -> bool:
         """Whether the run was started with exactly these prompts. If so, it keeps them despite any newer filter."""
         return "prompts_digest" in stored_identity and self.prompts_digest == stored_identity["prompts_digest"]
 
     @cached_property
     def prompts_digest(self) -> str:
         digest = hashlib.sha256()
-        for group in (self.prompts, *self.held_out.values()):
-            for prompt in sorted(group.values(), key=lambda p: p.id):
-                digest.update(repr(sorted(format_placeless_row(prompt).items())).encode())
+        for group in (self.tasks, *self.held_out.values()):
+            for task in sorted(group.values(), key=lambda p: p.id):
+                digest.update(repr(sorted(format_placeless_row(task).items())).encode())
             digest.update(b"\0")
         return digest.hexdigest()
 
@@ -174,7 +174,7 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     output = paths.resolve_output(config.output_dir)
     control_of = paths.find_input(config.raft.control_of, "run") if config.raft.control_of else None
     stored_split = _read_split(output if stored_identity else control_of)
-    (demo, prompts, held_out), split = choose_tasks(config, stored_identity, bad_rows, stored_split)
+    (demo, tasks, held_out), split = choose_tasks(config, stored_identity, bad_rows, stored_split)
 
     # The model.
     start = find_start(config, demo).with_permanent_folders()
@@ -183,39 +183,39 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     languages = tuple(verifier.rows) if issubclass(verifier, ProgramVerifier) else ()
     require_method(config, start)
     warn_of_limits(config, start)
-    prepared = PreparedRun(output, prompts, held_out, start, control_of, languages=languages, split=split)
+    prepared = PreparedRun(output, tasks, held_out, start, control_of, languages=languages, split=split)
 
     # Leave out the tasks that cannot be verified.
     prepared = _drop_unverifiable(prepared, config, bad_rows)
     resumed = output if stored_identity else None
-    prepared = replace(prepared, prompts=drop_unusable_queries(prepared.prompts, prepared.held_out, config, resumed))
+    prepared = replace(prepared, tasks=drop_unusable_queries(prepared.tasks, prepared.held_out, config, resumed))
     if config.generation.tell_language:
         prepared = prepared.with_each(lambda task: add_language_hint(task, languages, config.generation.system_prompt))
 
     # Keep evaluation data out of training. A resumed run keeps the prompts that it began with.
     skips_leak_checks = demo is not None or config.train_on_evaluation_data
-    if not skips_leak_checks and not prepared.matches_stored_prompts(stored_identity):
+    if not skips_leak_checks and not prepared.matches_stored_tasks(stored_identity):
         prepared = _drop_leaks(prepared, stored_identity)
-    if not prepared.matches_stored_prompts(stored_identity):
+    if not prepared.matches_stored_tasks(stored_identity):
         if not skips_leak_checks:
-            prepared = replace(prepared, prompts=drop_benchmark_tasks(prepared.prompts, config.prompts))
+            prepared = replace(prepared, tasks=drop_benchmark_tasks(prepared.tasks, config.prompts))
         prepared = prepared.with_each(name_function)
     if not (skips_leak_checks or stored_split):
-        split["unused"] = find_unused(split, prepared.prompts)
+        split["unused"] = find_unused(split, prepared.tasks)
     add_missing_groups(split, prepared.validation, prepared.held_out)
 
     if not prepared.training:
         raise BadInput("every prompt is held out, so none is left to train on; lower evaluation.validation_share")
-    total = len(prepared.prompts)
+    total = len(prepared.tasks)
     size = config.raft.prompts_per_update
     if isinstance(size, int) and size > total:
         raise BadInput(f"raft.prompts_per_update is {size}, but there are {total} prompts: lower it, or set it to all")
 
     # What the model is shown, and whether it fits.
-    config = decide_form(config, start, any(prompt.place for prompt in prepared.every_prompt))
+    config = decide_form(config, start, any(task.place for task in prepared.every_task))
     prepared = prepared.with_groups(lambda group: apply_form(group, config))
-    forms = [prompt.form if prompt.place else None for prompt in prepared.every_prompt]
-    first_prompt = check_lengths(config, start.base_dir, prepared.every_prompt, forms)
+    forms = [task.form if task.place else None for task in prepared.every_task]
+    first_prompt = check_lengths(config, start.base_dir, prepared.every_task, forms)
 
     held_out_tasks = [
         task for members in (prepared.validation, *prepared.test_sets.values()) for task in members.values()
@@ -230,12 +230,12 @@ def _drop_unverifiable(prepared: PreparedRun, config: RaftConfig, bad: BadRows) 
     """Check that this machine can verify the tasks. Those it cannot are refused, or dropped if the config says so."""
     unreadable = dict(bad.reasons)
     arguments = build_verifier_arguments(config)
-    left_out = check_ready(config.verifier.type, arguments, prepared.every_prompt, config.verifier.drop_untrusted, bad)
+    left_out = check_ready(config.verifier.type, arguments, prepared.every_task, config.verifier.drop_untrusted, bad)
 
     untrusted = {id_: reason for id_, reason in left_out.items() if f"task {id_}" not in bad.reasons}
     if untrusted:
         log.warning("left out because of verifier.drop_untrusted: %s", format_reasons(untrusted))
-    return prepared.without_prompts(unreadable | left_out) if left_out or unreadable else prepared
+    return prepared.without_tasks(unreadable | left_out) if left_out or unreadable else prepared
 
 
 def _read_split(folder: Path | None) -> Split | None:
@@ -247,19 +247,19 @@ def _drop_leaks(prepared: PreparedRun, stored_identity: Mapping[str, Any]) -> Pr
     """Drop near-duplicates of held-out prompts. A run that began when boilerplate counted as a leak keeps that rule."""
 
     def matches_stored(run: PreparedRun) -> bool:
-        non_benchmark = {id_: prompt for id_, prompt in run.prompts.items() if not prompt.origin.is_measured}
-        finished = replace(run, prompts=non_benchmark).with_each(name_function)
-        return run.matches_stored_prompts(stored_identity) or finished.matches_stored_prompts(stored_identity)
+        non_benchmark = {id_: task for id_, task in run.tasks.items() if not task.origin.is_measured}
+        finished = replace(run, tasks=non_benchmark).with_each(name_function)
+        return run.matches_stored_tasks(stored_identity) or finished.matches_stored_tasks(stored_identity)
 
-    current_rule = replace(prepared, prompts=drop_leaks(prepared.prompts, prepared.held_out))
+    current_rule = replace(prepared, tasks=drop_leaks(prepared.tasks, prepared.held_out))
     if "prompts_digest" not in stored_identity or matches_stored(current_rule):
         return current_rule
-    former_rule = replace(prepared, prompts=drop_leaks(prepared.prompts, prepared.held_out, skips_boilerplate=False))
+    former_rule = replace(prepared, tasks=drop_leaks(prepared.tasks, prepared.held_out, skips_boilerplate=False))
     return former_rule if matches_stored(former_rule) else current_rule
 
 
 def drop_unusable_queries(
-    prompts: dict[str, Task], held_out: Mapping[str, Mapping[str, Task]], config: RaftConfig, resumed: Path | None
+    tasks: dict[str, Task], held_out: Mapping[str, Mapping[str, Task]], config: RaftConfig, resumed: Path | None
 ) -> dict[str, Task]:
     """Return the prompts without SQL tasks whose reference fails, or that any empty result would pass.
 
@@ -272,10 +272,10 @@ def drop_unusable_queries(
     Raises:
         BadInput: no prompt is left.
     """
-    all_tasks = (task for group in (prompts, *held_out.values()) for task in group.values())
+    all_tasks = (task for group in (tasks, *held_out.values()) for task in group.values())
     has_sql_tasks = any(task.database for task in all_tasks)
     if is_custom(config.verifier.type) or not has_sql_tasks:
-        return prompts
+        return tasks
 
     initial_ids: set[str] = set()
     if resumed:
@@ -284,10 +284,10 @@ def drop_unusable_queries(
     copies = config.verifier.args.get("copies", True) and not initial_ids
     verifier = SqlVerifier(copies=copies, memory_mb=config.limits.memory_mb, allow_weak=config.allow_weak)
     if initial_ids:
-        dropped = verifier.find_unusable([task for id_, task in prompts.items() if id_ not in initial_ids])
-        return {id_: task for id_, task in prompts.items() if id_ not in dropped}
+        dropped = verifier.find_unusable([task for id_, task in tasks.items() if id_ not in initial_ids])
+        return {id_: task for id_, task in tasks.items() if id_ not in dropped}
 
-    usable = verifier.drop_unusable([*prompts.values()], config.prompts)
+    usable = verifier.drop_unusable([*tasks.values()], config.prompts)
     for name, group in held_out.items():
         if unusable := verifier.find_unusable([*group.values()]):
             log.warning(
@@ -295,4 +295,4 @@ def drop_unusable_queries(
                 name,
                 format_reasons(unusable),
             )
-    return {prompt.id: prompt for prompt in usable}
+    return {task.id: task for task in usable}

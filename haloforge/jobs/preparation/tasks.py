@@ -50,7 +50,7 @@ def read_tasks(
         keep_unread: see `read_prompts`.
     """
     file = find_task_file(name, what, demo)
-    return {prompt.id: prompt for prompt in read_prompts(file, "allow" if untested else "refuse", keep_unread, bad)}
+    return {task.id: task for task in read_prompts(file, "allow" if untested else "refuse", keep_unread, bad)}
 
 
 def read_tasks_for(
@@ -74,7 +74,7 @@ class Tasks(NamedTuple):
 
     demo: DemoFolder | None
     """The demo's own data, where the config names it."""
-    prompts: dict[str, Task]
+    tasks: dict[str, Task]
     """The prompts file's tasks. From `read_all_tasks` they still include the held-out ones."""
     held_out: dict[str, dict[str, Task]]
 
@@ -85,8 +85,8 @@ def read_all_tasks(config: RaftConfig, stored_identity: Mapping[str, Any], bad: 
     names = [config.start_point, config.prompts, *_name_held_out_files(config).values()]
     demo = find_builtin_demo(names, stored_identity.get("start_digest"))
     bad = bad or make_bad_rows(config)
-    prompts = read_tasks_for(config, config.prompts, demo=demo, bad=bad)
-    return Tasks(demo, prompts, _read_named_sets(config, demo, bad))
+    tasks = read_tasks_for(config, config.prompts, demo=demo, bad=bad)
+    return Tasks(demo, tasks, _read_named_sets(config, demo, bad))
 
 
 def make_bad_rows(config: RaftConfig) -> BadRows:
@@ -131,59 +131,59 @@ def choose_tasks(
         split: the stored split. None: a new one is drawn.
     """
     assert config.prompts is not None
-    demo, prompts, named_sets = read_all_tasks(config, stored_identity, bad)
-    has_few_shot = config.generation.few_shot or any(prompt.few_shot for prompt in prompts.values())
+    demo, tasks, named_sets = read_all_tasks(config, stored_identity, bad)
+    has_few_shot = config.generation.few_shot or any(task.few_shot for task in tasks.values())
     if has_few_shot:
         file = config.generation.few_shot
         few_shot = read_few_shot(find_task_file(file, "few-shot context")) if file else ()
-        prompts = add_few_shot(prompts, few_shot)
+        tasks = add_few_shot(tasks, few_shot)
         named_sets = {name: add_few_shot(members, few_shot) for name, members in named_sets.items()}
 
-    split = split or draw_split(config, _without(prompts, named_sets), named_sets)
-    held_out = add_test_set(split, prompts, named_sets)
+    split = split or draw_split(config, _without(tasks, named_sets), named_sets)
+    held_out = add_test_set(split, tasks, named_sets)
     if split["validation_set"] not in (None, *held_out) and VALIDATION_SET in held_out:
         split["validation_set"] = VALIDATION_SET  # an earlier release stored the validation set under another name
 
-    trained = _without(prompts, held_out)
+    trained = _without(tasks, held_out)
     if stored_identity and not split["validation"]:  # earlier releases drew no validation tasks
         trained = _keep_initial_conversations(trained, held_out, paths.resolve_output(config.output_dir))
-    if len(trained) < len(prompts):
-        log.info("%d of %d prompts are held out and not trained on", len(prompts) - len(trained), len(prompts))
-    prompts = trained
+    if len(trained) < len(tasks):
+        log.info("%d of %d prompts are held out and not trained on", len(tasks) - len(trained), len(tasks))
+    tasks = trained
 
     if not config.train_on_evaluation_data:
-        marked = sum(bool(prompt.metadata.get(EVALUATION_KEY)) for prompt in prompts.values())
-        refuse_evaluation_data(marked, len(prompts), config.prompts, "train_on_evaluation_data")
-    if not prompts:
+        marked = sum(bool(task.metadata.get(EVALUATION_KEY)) for task in tasks.values())
+        refuse_evaluation_data(marked, len(tasks), config.prompts, "train_on_evaluation_data")
+    if not tasks:
         raise BadInput("every prompt is held out, so none is left to train on; add prompts")
-    refuse_leaked_answers(prompts.values(), [task for members in held_out.values() for task in members.values()])
-    return Tasks(demo, prompts, held_out), split
+    refuse_leaked_answers(tasks.values(), [task for members in held_out.values() for task in members.values()])
+    return Tasks(demo, tasks, held_out), split
 
 
-def _without(prompts: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task]]) -> dict[str, Task]:
+def _without(tasks: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task]]) -> dict[str, Task]:
     held_out_keys = {(task.text, write_question(task)) for members in held_out.values() for task in members.values()}
-    return {id_: task for id_, task in prompts.items() if (task.text, write_question(task)) not in held_out_keys}
+    return {id_: task for id_, task in tasks.items() if (task.text, write_question(task)) not in held_out_keys}
 
 
 def _keep_initial_conversations(
-    prompts: dict[str, Task], held_out: Mapping[str, Mapping[str, Task]], run: Path
+    tasks: dict[str, Task], held_out: Mapping[str, Mapping[str, Task]], run: Path
 ) -> dict[str, Task]:
     """Return the prompts that a run began with, if an earlier release left out the others for their last message.
 
     Any other difference is kept, so that the run still notices a changed file.
     """
     held_out_tasks = [task for members in held_out.values() for task in members.values()]
-    if all(write_question(task) == task.subject for task in (*prompts.values(), *held_out_tasks)):
-        return prompts
+    if all(write_question(task) == task.subject for task in (*tasks.values(), *held_out_tasks)):
+        return tasks
 
     initial_ids = {row["id"] for row in RowFile(run / EXCERPTS_FILE).read() if not row["held_out"]}
-    ids = list(prompts)
-    last_messages = [task.subject for task in prompts.values()]
+    ids = list(tasks)
+    last_messages = [task.subject for task in tasks.values()]
     leaks = find_leaks(last_messages, [(task.id, task.subject) for task in held_out_tasks], one_author=True)
     leaked_ids = {ids[leak.text_index] for leak in leaks}
-    if initial_ids and prompts.keys() - initial_ids <= leaked_ids:
-        return {id_: task for id_, task in prompts.items() if id_ in initial_ids}
-    return prompts
+    if initial_ids and tasks.keys() - initial_ids <= leaked_ids:
+        return {id_: task for id_, task in tasks.items() if id_ in initial_ids}
+    return tasks
 
 
 def read_few_shot(path: Path) -> tuple[Turn, ...]:
@@ -201,16 +201,14 @@ def read_few_shot(path: Path) -> tuple[Turn, ...]:
     return (Turn("user", text),)
 
 
-def add_few_shot(prompts: Mapping[str, Task], few_shot: tuple[Turn, ...]) -> dict[str, Task]:
+def add_few_shot(tasks: Mapping[str, Task], few_shot: tuple[Turn, ...]) -> dict[str, Task]:
     """Give the context to each prompt that has none of its own. Raise BadInput for a prompt with images.
 
     It is for sampling only: training leaves it out, so the model learns to do without it (context distillation).
     """
-    with_context = {
-        id_: prompt if prompt.few_shot else replace(prompt, few_shot=few_shot) for id_, prompt in prompts.items()
-    }
-    for id_, prompt in with_context.items():
-        if prompt.few_shot and prompt.images:
+    with_context = {id_: task if task.few_shot else replace(task, few_shot=few_shot) for id_, task in tasks.items()}
+    for id_, task in with_context.items():
+        if task.few_shot and task.images:
             raise BadInput(
                 f"prompt {id_} has images, which do not go with few-shot context: leave out generation.few_shot"
             )

@@ -31,7 +31,7 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
     """Log a warning for each setting that was changed but has no effect in this run."""
     raft = config.raft
     evaluation = config.evaluation
-    tasks = prepared.every_prompt
+    tasks = prepared.every_task
     has_named_tests = evaluation.prompts and not prepared.split["test"]
     has_advantages = find_objective(raft).has_advantages
     is_below_pass = raft.reward_threshold is not None and raft.reward_threshold < 1
@@ -100,19 +100,19 @@ def _list_verifier_rules(config: RaftConfig) -> Iterator[Rule]:
 
 def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
     """Warn of a run that cannot show a gain, or cannot train on some tasks. Raises BadInput if it can train on none."""
-    untrainable = [id_ for id_, task in prepared.prompts.items() if _is_only_parsed(config, task)]
+    untrainable = [id_ for id_, task in prepared.tasks.items() if _is_only_parsed(config, task)]
     if untrainable:
         problem = (
-            f"{len(untrainable)} of {len(prepared.prompts)} tasks, such as {untrainable[0]!r}, can never be trained "
+            f"{len(untrainable)} of {len(prepared.tasks)} tasks, such as {untrainable[0]!r}, can never be trained "
             "on: they have no tests, and in their language an answer without tests is only parsed. Give them `tests` "
             "(docs/reference/tasks.md)"
         )
-        if len(untrainable) == len(prepared.prompts):
+        if len(untrainable) == len(prepared.tasks):
             raise BadInput(problem)
         log.warning("%s", problem)
 
     # Any other task without tests is trained on as soon as its answer builds.
-    untested = [id_ for id_, task in prepared.prompts.items() if not task.has_checks]
+    untested = [id_ for id_, task in prepared.tasks.items() if not task.has_checks]
     only_parsed = set(untrainable)
     compiled = [id_ for id_ in untested if id_ not in only_parsed]
     if compiled and _rewards_building(config):
@@ -120,7 +120,7 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
             "%d of %d tasks, such as %r, have no tests, so every program that compiles is rewarded: the model can "
             "learn to compile and solve nothing. Give them `tests` (docs/reference/tasks.md)",
             len(compiled),
-            len(prepared.prompts),
+            len(prepared.tasks),
             compiled[0],
         )
     if build_verifier_arguments(config)["check_only"]:
@@ -134,7 +134,7 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
     test_tasks = sum(map(len, prepared.test_sets.values()))
     if test_tasks < FEW_HELD_OUT and not tests_elsewhere:
         has_file = bool(prepared.test_sets) and not prepared.split["test"]
-        log.warning("%s", explain_few_held_out(test_tasks, len(prepared.every_prompt), has_file))
+        log.warning("%s", explain_few_held_out(test_tasks, len(prepared.every_task), has_file))
 
 
 def _rewards_building(config: RaftConfig) -> bool:
@@ -163,5 +163,5 @@ def warn_of_missing_hints(config: RaftConfig, prepared: PreparedRun) -> None:
     """Warn if the prompts leave out something that the model must know. The demo's base was trained to know it."""
     if not isinstance(prepared.start, DemoStart):
         system_prompt = config.generation.system_prompt
-        for warning in describe_missing_hints(prepared.every_prompt, prepared.languages, system_prompt):
+        for warning in describe_missing_hints(prepared.every_task, prepared.languages, system_prompt):
             log.warning("%s", warning)

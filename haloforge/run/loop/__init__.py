@@ -1,6 +1,6 @@
 """The RAFT loop. `raft.py` is the algorithm; start reading there.
 
-    generate, verify   rollouts.py        from which source: sources/; which prompts: update_planning.py
+    generate, verify   rollouts.py        from which source: sources/; which tasks: update_planning.py
     select             selection.py
     train              training.py
     sync               weight_sync.py

@@ -23,7 +23,7 @@ from haloforge.run.folders.run import (
 )
 from haloforge.run.folders.statistics import Checkpoint, get_checkpoint, get_whole_figures, list_reward_changes
 from haloforge.run.loop.resuming import count_trained_cycles
-from haloforge.run.loop.training_prompts import parse_prompt_id
+from haloforge.run.loop.training_tasks import parse_prompt_id
 from haloforge.run.rollout.abstention import is_abstention
 from haloforge.run.verifier_settings import has_reward_changed
 

@@ -32,7 +32,7 @@ from haloforge.run.loop.cycle_display import CycleDisplay
 from haloforge.run.loop.decisions import Candidate, Lineage, choose_interval, is_validation_due
 from haloforge.run.loop.final_model import link_final_model, remove_unneeded_models, write_model_card
 from haloforge.run.loop.resuming import find_average
-from haloforge.run.loop.training_prompts import parse_prompt_id
+from haloforge.run.loop.training_tasks import parse_prompt_id
 from haloforge.run.reports.tables import note_unscored
 from haloforge.run.rollout.abstention import measure_unscored, read_floor, settle_abstention
 from haloforge.run.rollout.verified import compute_score

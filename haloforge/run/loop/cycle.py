@@ -31,7 +31,7 @@ from haloforge.run.loop.partial_rollouts import PartialRollouts
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.resuming import is_adapter_whole
 from haloforge.run.loop.sources.base import SampleSource
-from haloforge.run.loop.training_prompts import format_sample_id, make_training_example
+from haloforge.run.loop.training_tasks import format_sample_id, make_training_example
 from haloforge.run.objectives import Selection
 from haloforge.run.rollout.rows import RolloutRows
 from haloforge.run.rollout.sampling import Rollout
@@ -43,9 +43,9 @@ class Cycle:
 
     def __init__(self, source: SampleSource, initial_adapter: Path | None) -> None:
         self.source = source
-        self.prompts = source.prompts.by_id
+        self.tasks = source.tasks.by_id
         self.config = source.config
-        self.folder = source.prompts.folder
+        self.folder = source.tasks.folder
         self.number = source.cycle
         self.plan = source.updates
         self.staleness = source.staleness
@@ -90,8 +90,8 @@ class Cycle:
             for id_ in (format_sample_id(self.number, prompt_id, index) for index in range(count)):
                 is_new = id_ in earlier.results and id_ not in self.rows.samples
                 if is_new and len(earlier.samples[id_].token_ids) < budget:
-                    self.rows.add_sample(earlier.samples[id_], self.prompts[prompt_id])
-                    self.rows.add_result(earlier.samples[id_], self.prompts[prompt_id], earlier.results[id_])
+                    self.rows.add_sample(earlier.samples[id_], self.tasks[prompt_id])
+                    self.rows.add_result(earlier.samples[id_], self.tasks[prompt_id], earlier.results[id_])
 
     @property
     def is_finished(self) -> bool:
@@ -135,7 +135,7 @@ class Cycle:
     def keep(self, selection: Selection) -> None:
         """Queue the kept samples for training, and append them to cycle_N_kept.jsonl, with their weights if any."""
         for judged in selection.kept:
-            row = make_verdict_row(judged.sample, self.prompts[judged.sample.prompt_id].text, judged.result)
+            row = make_verdict_row(judged.sample, self.tasks[judged.sample.prompt_id].text, judged.result)
             weight = selection.weights.get(judged.sample.id, 1.0)
             self._kept_file.append(row | {"weight": weight} if selection.weights else row)
             self.waiting.append(make_training_example(judged.sample, weight))

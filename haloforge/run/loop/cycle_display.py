@@ -33,7 +33,7 @@ class CycleDisplay:
     def open(self) -> Iterator[None]:
         """Show the cycle's progress while its updates run, beginning with what earlier commands have done."""
         rows = self._cycle.rows
-        rows.count_into(self.stage, self._cycle.prompts)
+        rows.count_into(self.stage, self._cycle.tasks)
         if rows.samples:
             log.info("Loading cached samples... (%d generated, %d verified)", len(rows.samples), self.stage.done)
 

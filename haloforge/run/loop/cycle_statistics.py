@@ -19,13 +19,13 @@ from haloforge.run.rollout.verified import find_good
 
 def describe_update(cycle: Cycle, update: Update, rollout: Rollout, selection: Selection) -> UpdateEntry:
     """Return the update's row, as far as it is known before training."""
-    good_ids = find_good(rollout.verified, cycle.prompts)
+    good_ids = find_good(rollout.verified, cycle.tasks)
     solved = [judged for judged in rollout.verified if judged.sample.id in good_ids]
     answers = (*cycle.paused.of_update(update.number), *(judged.sample for judged in rollout.verified))
     new_samples = [sample for sample in answers if sample.prompt_id in update.counts]
     measured = cycle.source.measure_update(rollout.verified, new_samples)
 
-    unfinished = count_unfinished(rollout.verified, cycle.prompts)
+    unfinished = count_unfinished(rollout.verified, cycle.tasks)
     mark_overlong(unfinished, update)
 
     entry: UpdateEntry = {
@@ -33,7 +33,7 @@ def describe_update(cycle: Cycle, update: Update, rollout: Rollout, selection: S
         "prompts": update.counts,
         "openings": update.prefills,
         "solved": dict(Counter(judged.sample.prompt_id for judged in solved)),
-        "rewards": metrics.list_prompt_rewards(rollout.verified, cycle.prompts, update.counts),
+        "rewards": metrics.list_prompt_rewards(rollout.verified, cycle.tasks, update.counts),
         "reward_figures": measured["reward_figures"],
         "kept": len(selection.kept),
         "kept_distinct": len({(judged.sample.prompt_id, judged.result.code) for judged in selection.kept}),

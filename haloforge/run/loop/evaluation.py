@@ -32,7 +32,7 @@ from haloforge.run.loop.answering import Answering
 from haloforge.run.loop.final_model import write_model_card
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.sources.curriculum import Curriculum
-from haloforge.run.loop.training_prompts import shuffle_ids
+from haloforge.run.loop.training_tasks import shuffle_ids
 from haloforge.run.reports.tables import note_unscored
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.abstention import measure_unscored, read_floor, settle_abstentions
@@ -117,7 +117,7 @@ class Evaluator:
         return [0.0] + [temperature for temperature in (1.0, *extra_temperatures) for _ in range(samples)]
 
     def collect_held_out(self) -> dict[str, Task]:
-        return {id_: prompt for members in self.held_out.values() for id_, prompt in members.items()}
+        return {id_: task for members in self.held_out.values() for id_, task in members.items()}
 
     def _is_due(self, cycle: int) -> bool:
         entry = self.folder.cycle(cycle)
@@ -194,13 +194,13 @@ class Evaluator:
 
     def _make_requests(self, cycle: int) -> Iterator[SampleRequest]:
         """Yield each prompt's greedy and sampled requests, and for the starting model one with the few-shot context."""
-        prompts = self.collect_held_out()
+        tasks = self.collect_held_out()
         temperatures = self.list_temperatures(cycle)
 
         # Shuffle, so that the prompts finished before a deadline are a random subset.
-        ids = shuffle_ids(prompts, self.config.seed) if self.answering.deadline else list(prompts)
+        ids = shuffle_ids(tasks, self.config.seed) if self.answering.deadline else list(tasks)
         for prompt_id in ids:
-            greedy = self.answering.make_greedy_request(prompts[prompt_id], cycle)
+            greedy = self.answering.make_greedy_request(tasks[prompt_id], cycle)
             for index, temperature in enumerate(temperatures):
                 seed = derive_seed(self.config.seed, "evaluate", cycle, prompt_id, index)
                 id_ = f"{cycle}/eval/{prompt_id}/{index}"
@@ -218,22 +218,22 @@ def _reuse_samples(source: RowFile, target: RowFile, requests: Sequence[SampleRe
 
 
 def _summarise(
-    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], groups: Mapping[str, int], floor: float
+    verified: Sequence[VerifiedSample], tasks: Mapping[str, Task], groups: Mapping[str, int], floor: float
 ) -> Evaluation:
     """Compute the metrics of one held-out set. Few-shot answers are counted separately."""
-    set_samples = [judged for judged in verified if judged.sample.prompt_id in prompts]
+    set_samples = [judged for judged in verified if judged.sample.prompt_id in tasks]
     greedy_results = [judged.result for judged in set_samples if judged.sample.id.endswith("/0")]
     unscored = measure_unscored(greedy_results)
 
-    set_samples = settle_abstentions(set_samples, prompts, floor)
+    set_samples = settle_abstentions(set_samples, tasks, floor)
     zero_shot = [judged for judged in set_samples if not judged.sample.bare_prompt_token_ids]
     few_shot = select_decided([judged for judged in set_samples if judged.sample.bare_prompt_token_ids])
 
-    figures = metrics.summarise_evaluation(zero_shot, prompts, groups)
+    figures = metrics.summarise_evaluation(zero_shot, tasks, groups)
     if unscored:
         figures["unscored"] = unscored
     if few_shot:
-        solved = sum(get_score(judged, prompts[judged.sample.prompt_id]) for judged in few_shot)
+        solved = sum(get_score(judged, tasks[judged.sample.prompt_id]) for judged in few_shot)
         figures["greedy_with_help"] = solved / len(few_shot)
     return figures
 

@@ -18,7 +18,7 @@ from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import FORECAST_FILES
 from haloforge.run.loop.protocols import Trainer
 from haloforge.run.loop.run import RaftRun
-from haloforge.run.loop.training_prompts import TrainingPrompts, make_training_example
+from haloforge.run.loop.training_tasks import TrainingTasks, make_training_example
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.reports.advice import list_obstacles
 from haloforge.run.rollout.metrics import count_prompt_outcomes, list_prompt_rewards
@@ -89,16 +89,16 @@ async def forecast(run: RaftRun, seconds: float) -> Forecast:
 
     stage = run.monitor.make_stage("forecast", 1)
     start_time = time.monotonic()
-    requests = _make_requests_until(start_time + seconds, run.training_prompts)
+    requests = _make_requests_until(start_time + seconds, run.training_tasks)
     files = [run.folder.rows(1, name) for name in FORECAST_FILES]
-    rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.prompts, files)
+    rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.tasks, files)
     verified = rollout.verified
 
     per_sample_s = (time.monotonic() - start_time) / max(1, stage.done - stage.cached)
     per_token_s = await _measure_training_speed(run.trainer, run.weights, verified)
     held_out_samples = sum(map(len, run.held_out.values())) * len(run.evaluator.list_temperatures(1))
 
-    result = _summarise(verified, run.training_prompts, held_out_samples, per_sample_s, per_token_s)
+    result = _summarise(verified, run.training_tasks, held_out_samples, per_sample_s, per_token_s)
     result = replace(result, has_references=bool(run.references))
     run.folder.write_json(FORECAST_FILE, asdict(result))
     return result
@@ -108,12 +108,12 @@ def read_forecast(folder: Path) -> Forecast:
     return Forecast(**read_json_object(folder / FORECAST_FILE))
 
 
-def _make_requests_until(deadline: float, prompts: TrainingPrompts) -> Iterator[SampleRequest]:
+def _make_requests_until(deadline: float, tasks: TrainingTasks) -> Iterator[SampleRequest]:
     """Yield cycle 1's requests in the order of its updates. No new prompt is started after the deadline."""
-    for id_ in prompts.shuffle(1, prompts.choose(1)):
+    for id_ in tasks.shuffle(1, tasks.choose(1)):
         if time.monotonic() >= deadline:
             return
-        yield from prompts.make_requests(1, {id_: prompts.config.raft.samples_per_prompt})
+        yield from tasks.make_requests(1, {id_: tasks.config.raft.samples_per_prompt})
 
 
 async def _measure_training_speed(trainer: Trainer, weights: WeightSync, verified: Sequence[VerifiedSample]) -> float:
@@ -136,32 +136,32 @@ async def _measure_training_speed(trainer: Trainer, weights: WeightSync, verifie
 
 def _summarise(
     verified: Sequence[VerifiedSample],
-    training_prompts: TrainingPrompts,
+    training_tasks: TrainingTasks,
     held_out_samples: int,
     per_sample_s: float,
     per_token_s: float,
 ) -> Forecast:
-    config = training_prompts.config
-    prompts = training_prompts.by_id
+    config = training_tasks.config
+    tasks = training_tasks.by_id
     samples_per_prompt = config.raft.samples_per_prompt
     decided = [judged for judged in verified if judged.result.status not in UNDECIDED]
     groups = {id_: group for id_, group in group_by_prompt(decided).items() if len(group) == samples_per_prompt}
-    outcomes = count_prompt_outcomes([judged for group in groups.values() for judged in group], prompts)
+    outcomes = count_prompt_outcomes([judged for group in groups.values() for judged in group], tasks)
 
     # Extrapolate the tokens to train on from the good samples among these.
-    good_ids = find_good(decided, prompts)
+    good_ids = find_good(decided, tasks)
     passed = [judged for judged in decided if judged.sample.id in good_ids]
     tokens = sum(len(judged.sample.prompt_token_ids) + len(judged.sample.token_ids) for judged in passed)
-    prompts_per_cycle = len(training_prompts.choose(1))
+    prompts_per_cycle = len(training_tasks.choose(1))
     share = config.raft.keep_top_percent * prompts_per_cycle / max(1, len(group_by_prompt(verified)))
     sampling_s = per_sample_s * (prompts_per_cycle * samples_per_prompt + held_out_samples)
     training_s = per_token_s * tokens * share * config.training.epochs
 
     counts = dict.fromkeys(groups, samples_per_prompt)
-    total_by_kind = _count_kinds(decided, prompts)
-    passed_by_kind = _count_kinds(passed, prompts)
+    total_by_kind = _count_kinds(decided, tasks)
+    passed_by_kind = _count_kinds(passed, tasks)
     return Forecast(
-        prompts=len(prompts),
+        prompts=len(tasks),
         tried=len(groups),
         never=outcomes["never"],
         sometimes=outcomes["sometimes"],
@@ -171,10 +171,10 @@ def _summarise(
         no_code=sum(judged.result.status == NO_CODE for judged in verified) / max(1, len(verified)),
         cycle_s=sampling_s + training_s,
         kinds={kind: [passed_by_kind[kind], total_by_kind[kind]] for kind in sorted(total_by_kind)},
-        rewards=list_prompt_rewards(decided, prompts, counts) if training_prompts.are_scored else [],
+        rewards=list_prompt_rewards(decided, tasks, counts) if training_tasks.are_scored else [],
     )
 
 
-def _count_kinds(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> Counter[str]:
-    tasks = (prompts[judged.sample.prompt_id] for judged in verified)
-    return Counter(str(task.metadata.get("category")) for task in tasks if task.place)
+def _count_kinds(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> Counter[str]:
+    answered = (tasks[judged.sample.prompt_id] for judged in verified)
+    return Counter(str(task.metadata.get("category")) for task in answered if task.place)

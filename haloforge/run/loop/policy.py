@@ -18,7 +18,7 @@ from haloforge.core.records import PAUSED, Sample, Task, VerifiedSample
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.answers.turns import shows_thought
 from haloforge.run.folders.statistics import UpdateEntry
-from haloforge.run.loop.training_prompts import TrainingPrompts
+from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import Update
 from haloforge.run.rollout.verified import is_solved
 
@@ -58,7 +58,7 @@ class Decisions:
 
 
 def observe_answers(
-    verified: Sequence[VerifiedSample], new: Sequence[Sample], prompts: Mapping[str, Task]
+    verified: Sequence[VerifiedSample], new: Sequence[Sample], tasks: Mapping[str, Task]
 ) -> dict[str, int]:
     """Collect the statistics of an update's answers that the policy decides by.
 
@@ -71,7 +71,7 @@ def observe_answers(
 
     for judged in verified:
         text = judged.sample.text
-        task = prompts[judged.sample.prompt_id]
+        task = tasks[judged.sample.prompt_id]
 
         # An answer is harmed if stopping after its first code block would change the extracted program.
         head, end, prose = text.partition(END_OF_BLOCK)
@@ -108,17 +108,17 @@ class SamplingPolicy:
     """
 
     def __init__(
-        self, prompts: TrainingPrompts, cycle: int, staleness: int, is_from_adapter: bool, history: list[UpdateEntry]
+        self, tasks: TrainingTasks, cycle: int, staleness: int, is_from_adapter: bool, history: list[UpdateEntry]
     ) -> None:
-        config = prompts.config
+        config = tasks.config
         self._config = config
         self.cycle = cycle
         self.staleness = staleness
-        self._number_in_stage = prompts.count_in_stage(cycle)
+        self._number_in_stage = tasks.count_in_stage(cycle)
         self._is_from_adapter = is_from_adapter
-        self._has_warm_start = prompts.folder.has_warm_start
-        self._has_advantages = prompts.objective.has_advantages
-        self._needs_whole_groups = self._has_advantages or prompts.are_scored
+        self._has_warm_start = tasks.folder.has_warm_start
+        self._has_advantages = tasks.objective.has_advantages
+        self._needs_whole_groups = self._has_advantages or tasks.are_scored
         """Advantages and reward functions both compare a prompt's samples, so none of them may pause."""
 
         self._recent: list[UpdateEntry] = []

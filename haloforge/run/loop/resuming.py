@@ -13,7 +13,7 @@ from haloforge.model.metadata import read_json_object
 from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RolloutFiles, RunFolder, parse_verdict_row
 from haloforge.run.folders.statistics import list_reward_changes
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
-from haloforge.run.loop.training_prompts import parse_prompt_id
+from haloforge.run.loop.training_tasks import parse_prompt_id
 from haloforge.trainer.model_trainer import AVERAGE_FOLDER, OPTIMIZER_FILE
 
 
@@ -56,11 +56,11 @@ def remember_verdicts(
 ) -> None:
     """Put the run's stored verdicts into the cache, so that no answer is verified a second time."""
 
-    def remember(cycle: int, files: RolloutFiles, prompts: Mapping[str, Task], id_prefix: str = "") -> None:
+    def remember(cycle: int, files: RolloutFiles, tasks: Mapping[str, Task], id_prefix: str = "") -> None:
         for row in folder.rows(cycle, files.verdicts).read():
-            prompt = prompts.get(parse_prompt_id(row["id"]).removeprefix(id_prefix))
-            if prompt:
-                cache.remember(Answer(row["completion"], prompt), parse_verdict_row(row))
+            task = tasks.get(parse_prompt_id(row["id"]).removeprefix(id_prefix))
+            if task:
+                cache.remember(Answer(row["completion"], task), parse_verdict_row(row))
 
     # Training verdicts stay as they were when the reward changes.
     first_trusted_cycle = max((change["cycle"] + 1 for change in list_reward_changes(folder.statistics)), default=0)

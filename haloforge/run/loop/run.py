@@ -33,7 +33,7 @@ from haloforge.run.loop.sources.curriculum import Curriculum, choose_curriculum
 from haloforge.run.loop.sources.references import References
 from haloforge.run.loop.stopping import announce_end
 from haloforge.run.loop.training import Training
-from haloforge.run.loop.training_prompts import TrainingPrompts
+from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.rollout.sampling import RolloutRunner, Verifier
 from haloforge.run.verifier_settings import load_trl_decoder
@@ -49,7 +49,7 @@ class RaftRun:
 
     config: RaftConfig
     folder: RunFolder
-    prompts: Mapping[str, Task]
+    tasks: Mapping[str, Task]
     held_out: Mapping[str, Mapping[str, Task]]
     """The sets that are measured for the report, by name."""
     generator: Generator
@@ -87,12 +87,12 @@ class RaftRun:
         return Monitor(self.progress, self.sheet, self.num_cycles)
 
     @cached_property
-    def training_prompts(self) -> TrainingPrompts:
-        return TrainingPrompts(self.prompts, self.config, self.folder)
+    def training_tasks(self) -> TrainingTasks:
+        return TrainingTasks(self.tasks, self.config, self.folder)
 
     @cached_property
     def curriculum(self) -> Curriculum:
-        return choose_curriculum(self.training_prompts, self.references, self.control_of)
+        return choose_curriculum(self.training_tasks, self.references, self.control_of)
 
     @cached_property
     def rollout_runner(self) -> RolloutRunner:
@@ -108,7 +108,7 @@ class RaftRun:
             self.generator,
             engines,
             self.trainer,
-            self.prompts,
+            self.tasks,
             self.curriculum.count_samples,
             self.folder,
             self.monitor,
@@ -146,19 +146,19 @@ class RaftRun:
     async def resume(self) -> None:
         """Bring listeners, verdict cache, trainer and generator to the state of the run folder, which may be empty."""
         self.folder.statistics["run"]["num_cycles"] = self.num_cycles
-        if self.training_prompts.are_scored:
+        if self.training_tasks.are_scored:
             self.folder.statistics["run"]["criterion"] = REWARD
         self.checkpoints.keep_delivered()
 
         # The page shows each task beside its answers.
         is_separate_set = self.validation not in self.held_out.values()
         sets = {VALIDATION_SET: self.validation, **self.held_out} if is_separate_set else self.held_out
-        write_excerpts(self.folder.path, self.prompts, sets)
+        write_excerpts(self.folder.path, self.tasks, sets)
 
         for entry in self.folder.statistics["cycles"]:
             if entry.get("complete"):
                 self.progress.cycle(entry)
-        resuming.remember_verdicts(self.folder, self.cache, self.prompts, self.evaluator.collect_held_out())
+        resuming.remember_verdicts(self.folder, self.cache, self.tasks, self.evaluator.collect_held_out())
 
         # The run may have ended between writing a cycle's adapter and recording its report.
         finished_cycles = resuming.count_trained_cycles(self.folder)

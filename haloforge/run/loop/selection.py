@@ -17,11 +17,11 @@ from haloforge.run.rollout.verified import group_by_prompt, is_solved
 
 
 def select_samples(
-    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], raft: RaftBlock, update: Update, seed: int
+    verified: Sequence[VerifiedSample], tasks: Mapping[str, Task], raft: RaftBlock, update: Update, seed: int
 ) -> Selection:
-    too_easy = find_always_solved(verified, prompts, update) if update.exploration_scale else set()
+    too_easy = find_always_solved(verified, tasks, update) if update.exploration_scale else set()
     candidates = [judged for judged in verified if judged.sample.prompt_id not in too_easy]
-    selection = find_objective(raft).select(candidates, prompts, raft, seed)
+    selection = find_objective(raft).select(candidates, tasks, raft, seed)
     if too_easy:
         selection.left_out[skip_reasons.ALWAYS_SOLVED] = len(verified) - len(candidates)
 
@@ -38,12 +38,12 @@ def mark_overlong(reasons: Counter[str], update: Update) -> None:
             reasons[skip_reasons.OVERLONG] += reasons.pop(reason)
 
 
-def find_always_solved(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], update: Update) -> set[str]:
+def find_always_solved(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task], update: Update) -> set[str]:
     """Return the ids of the prompts that all samples solve without few-shot context or a prefill."""
     always_solved = set()
     for id_, group in group_by_prompt(verified).items():
         is_whole = len(group) == update.counts.get(id_)
         had_help = id_ in update.prefills or any(judged.sample.bare_prompt_token_ids for judged in group)
-        if is_whole and not had_help and all(is_solved(judged, prompts[id_]) for judged in group):
+        if is_whole and not had_help and all(is_solved(judged, tasks[id_]) for judged in group):
             always_solved.add(id_)
     return always_solved

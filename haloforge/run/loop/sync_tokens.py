@@ -17,7 +17,7 @@ from haloforge.engine.seeds import derive_seed
 from haloforge.engine.sync_check import RELIABLE_TOKENS, DecodedToken
 from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RunFolder, parse_sample_row
 from haloforge.run.loop.protocols import Generator
-from haloforge.run.loop.training_prompts import make_training_example
+from haloforge.run.loop.training_tasks import make_training_example
 
 CONTEXT_TOKENS = 8
 ANSWER_TOKENS = 24
@@ -76,16 +76,14 @@ def select_sampled_tokens(folder: RunFolder, cycle: int, samples: int) -> list[T
     return chosen
 
 
-async def make_start_tokens(
-    generator: Generator, prompts: Mapping[str, Task], is_random: bool
-) -> list[TrainingExample]:
+async def make_start_tokens(generator: Generator, tasks: Mapping[str, Task], is_random: bool) -> list[TrainingExample]:
     """Take the ends of the shortest prompts as the engine renders them, to check an adapter before any sampling."""
-    shortest = sorted(prompts.values(), key=lambda prompt: len(prompt.text))[:START_PROMPTS]
-    if any(prompt.images for prompt in shortest):
-        return [await _render(generator, prompt, RELIABLE_TOKENS) for prompt in shortest[:START_IMAGE_PROMPTS]]
+    shortest = sorted(tasks.values(), key=lambda task: len(task.text))[:START_PROMPTS]
+    if any(task.images for task in shortest):
+        return [await _render(generator, task, RELIABLE_TOKENS) for task in shortest[:START_IMAGE_PROMPTS]]
     if is_random:
         return [await _render(generator, shortest[0], RANDOM_ADAPTER_TOKENS)]
-    return [await _render(generator, prompt, RELIABLE_TOKENS // START_PROMPTS) for prompt in shortest]
+    return [await _render(generator, task, RELIABLE_TOKENS // START_PROMPTS) for task in shortest]
 
 
 async def decode_and_score(engine: Generator) -> list[DecodedToken]:
@@ -119,14 +117,12 @@ async def decode_and_score(engine: Generator) -> list[DecodedToken]:
     return tokens
 
 
-async def _render(generator: Generator, prompt: Task, max_tokens: int) -> TrainingExample:
+async def _render(generator: Generator, task: Task, max_tokens: int) -> TrainingExample:
     """Have the engine tokenize a prompt, and return a sequence to score: at most `max_tokens` for a text prompt."""
-    if not prompt.images:
-        prompt = replace(prompt, text=prompt.text[-START_CHARACTERS:], before=())
-    length = START_IMAGE_TOKENS if prompt.images else 1
-    request = SampleRequest(
-        f"check/{prompt.id}", prompt, cycle=0, index=0, seed=0, temperature=0.0, max_new_tokens=length
-    )
+    if not task.images:
+        task = replace(task, text=task.text[-START_CHARACTERS:], before=())
+    length = START_IMAGE_TOKENS if task.images else 1
+    request = SampleRequest(f"check/{task.id}", task, cycle=0, index=0, seed=0, temperature=0.0, max_new_tokens=length)
     sample = await generator.sample(request)
 
     if sample.seen:  # a model never generates image placeholders, so only its answer is scored

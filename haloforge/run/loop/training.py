@@ -26,7 +26,7 @@ from haloforge.run.loop.cycle_statistics import record_statistics
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE, Trainer
 from haloforge.run.loop.resuming import find_average
-from haloforge.run.loop.training_prompts import parse_prompt_id
+from haloforge.run.loop.training_tasks import parse_prompt_id
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.objectives import Selection
 from haloforge.run.reports import skip_reasons

@@ -19,7 +19,7 @@ from haloforge.core.records import Task
 from haloforge.engine.seeds import derive_seed
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import UpdateEntry
-from haloforge.run.loop.training_prompts import TrainingPrompts
+from haloforge.run.loop.training_tasks import TrainingTasks
 
 DEFAULT_UPDATE_SIZE = 16
 """With `raft.prompts_per_update: auto`, an update has at least this many prompts."""
@@ -175,16 +175,16 @@ def read_update_size(folder: RunFolder) -> UpdateSize:
     return size if isinstance(size, int) else "all"
 
 
-def plan_sampling(prompts: TrainingPrompts, cycle: int, history: Sequence[UpdateEntry]) -> CyclePlan:
+def plan_sampling(tasks: TrainingTasks, cycle: int, history: Sequence[UpdateEntry]) -> CyclePlan:
     """Plan a cycle of the model's own samples, from the updates before it."""
-    raft = prompts.config.raft
+    raft = tasks.config.raft
     adapts = raft.dynamic_sampling or raft.prefill_from_reference
     outcomes = _find_latest_outcomes(history) if adapts else {}
-    prefills = _plan_prefills(prompts, outcomes) if raft.prefill_from_reference else {}
+    prefills = _plan_prefills(tasks, outcomes) if raft.prefill_from_reference else {}
 
-    ids = prompts.choose(cycle)
+    ids = tasks.choose(cycle)
     if raft.update_size:
-        ids = prompts.shuffle(cycle, ids)
+        ids = tasks.shuffle(cycle, ids)
     counts = allocate_samples(ids, raft.samples_per_prompt, outcomes if raft.dynamic_sampling else {}, cycle)
 
     if not raft.update_size:
@@ -205,15 +205,15 @@ def list_updates(cycle: int, plan: CyclePlan) -> list[Update]:
     ]
 
 
-def _plan_prefills(prompts: TrainingPrompts, outcomes: Mapping[str, PromptOutcome]) -> dict[str, str]:
+def _plan_prefills(tasks: TrainingTasks, outcomes: Mapping[str, PromptOutcome]) -> dict[str, str]:
     """Give an unsolved prompt half of its reference, and halve a prefill each time that a sample passes with it."""
-    max_new_tokens = prompts.config.generation.max_new_tokens
+    max_new_tokens = tasks.config.generation.max_new_tokens
     prefills = {}
     for id_, outcome in outcomes.items():
-        prompt = prompts.by_id[id_]
-        if not prompt.form.gap:
+        task = tasks.by_id[id_]
+        if not task.form.gap:
             lines = outcome.prefill.count("\n") // 2 if outcome.solved else None
-            prefills[id_] = make_prefill(prompt, max_new_tokens, lines)
+            prefills[id_] = make_prefill(task, max_new_tokens, lines)
     return prefills
 
 
@@ -283,21 +283,21 @@ def split_evenly(counts: Mapping[str, int], samples: int) -> list[dict[str, int]
     return groups
 
 
-def make_prefill(prompt: Task, max_new_tokens: int, lines: int | None = None) -> str:
+def make_prefill(task: Task, max_new_tokens: int, lines: int | None = None) -> str:
     """Return an opening fence and the first `lines` of the reference (None: half of them), but never its last line.
 
     The result is empty if the reference cannot begin a program: it is indented, as a function's body is, or has fences.
     Such prefills follow POPE (arXiv:2601.18779).
     """
-    code = [line.rstrip() for line in (prompt.reference or "").splitlines() if line.strip()]
-    if not code or prompt.images:
+    code = [line.rstrip() for line in (task.reference or "").splitlines() if line.strip()]
+    if not code or task.images:
         return ""
     if code[0].startswith((" ", "\t")) or any("```" in line for line in code):
         return ""
 
     if lines is None:
         lines = math.ceil(len(code) / 2)
-    language = str(prompt.language).strip().lower() if prompt.names_language else ""
+    language = str(task.language).strip().lower() if task.names_language else ""
     fence = f"```{language}"
 
     prefill = fence

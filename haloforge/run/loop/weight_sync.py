@@ -80,7 +80,7 @@ class WeightSync:
     engines: Sequence[Generator]
     """The generator's individual engines, each of which is checked."""
     trainer: Trainer
-    prompts: Mapping[str, Task]
+    tasks: Mapping[str, Task]
     count_samples: Callable[[int], int]
     """Returns the size of a cycle, given its number."""
     folder: RunFolder
@@ -326,7 +326,7 @@ class WeightSync:
         start_time = time.monotonic()
         adapter = self.start_adapter or self.folder.path / "random"
         with monitor.progress.during(monitor.make_stage(STAGE_NAME, 0)), monitor.sheet.spend("proofs"):
-            sequences = await make_start_tokens(self.generator, self.prompts, is_random=not self.start_adapter)
+            sequences = await make_start_tokens(self.generator, self.tasks, is_random=not self.start_adapter)
             all_base_scores = await self._score_in_each_engine(sequences)
             trainer_scores, trainer_base_scores = await self._score_start_in_trainer(sequences, adapter)
 

@@ -25,13 +25,13 @@ def make_objective(compute_advantages: Advantages) -> Objective:
 def _weigh(
     compute_advantages: Advantages,
     verified: Sequence[VerifiedSample],
-    prompts: Mapping[str, Task],
+    tasks: Mapping[str, Task],
     raft: RaftBlock,
     _seed: int,
 ) -> Selection:
     """Weight each decided sample by its advantage. Skip prompts whose rewards are all equal: they have no gradient."""
     weights: dict[str, float] = {}
-    for rewards in list_rewards(verified, prompts, raft):
+    for rewards in list_rewards(verified, tasks, raft):
         if len(set(rewards.values())) > 1:
             weights.update(zip(rewards, compute_advantages(list(rewards.values())), strict=True))
 

@@ -18,11 +18,9 @@ ROUNDING = 1e-9
 """Keeps a floating-point error in `share * count` from being rounded up to one more sample."""
 
 
-def select_best(
-    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], raft: RaftBlock, seed: int
-) -> Selection:
+def select_best(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task], raft: RaftBlock, seed: int) -> Selection:
     """Keep the best distinct eligible samples of each prompt, or with `selection: global` of all prompts together."""
-    reasons = find_skip_reasons(verified, prompts, raft)
+    reasons = find_skip_reasons(verified, tasks, raft)
     eligible = [judged for judged in verified if reasons[judged.sample.id] is None]
 
     # A hash breaks ties, so that neither the order of the file nor the length of a program decides.

@@ -21,46 +21,46 @@ from haloforge.stats.interval import estimate_mean
 from haloforge.stats.outcomes import Outcome, make_outcomes
 
 
-def name_criterion(prompts: Mapping[str, Task]) -> str:
+def name_criterion(tasks: Mapping[str, Task]) -> str:
     """Name the status that solves these prompts: passed, compiled, or mixed if they differ in it."""
-    if any(prompt.is_scored for prompt in prompts.values()):
+    if any(task.is_scored for task in tasks.values()):
         return REWARD
 
-    tested = sum(prompt.has_checks for prompt in prompts.values())
-    if tested == len(prompts):
+    tested = sum(task.has_checks for task in tasks.values())
+    if tested == len(tasks):
         return "passed"
     return "mixed" if tested else "compiled"
 
 
-def summarise_samples(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> CycleEntry:
+def summarise_samples(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> CycleEntry:
     """Rates and counts of one cycle's training samples, for raft_statistics.json."""
     decided = select_decided(verified)
     rates: CycleEntry = {
-        "pass_rate": None if name_criterion(prompts) == REWARD else _compute_mean_score(decided, prompts),
-        "compile_rate": _compute_compile_rate(decided, prompts),
-        "outcomes": count_prompt_outcomes(decided, prompts),
+        "pass_rate": None if name_criterion(tasks) == REWARD else _compute_mean_score(decided, tasks),
+        "compile_rate": _compute_compile_rate(decided, tasks),
+        "outcomes": count_prompt_outcomes(decided, tasks),
     }
-    return tally_samples(verified, prompts) | rates
+    return tally_samples(verified, tasks) | rates
 
 
-def _compute_mean_score(decided: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> float | None:
-    scores = [get_score(judged, prompts[judged.sample.prompt_id]) for judged in decided]
+def _compute_mean_score(decided: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> float | None:
+    scores = [get_score(judged, tasks[judged.sample.prompt_id]) for judged in decided]
     return fmean(scores) if scores else None
 
 
-def tally_samples(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> CycleEntry:
+def tally_samples(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> CycleEntry:
     """The figures of a cycle's samples that do not depend on who wrote them."""
     decided = select_decided(verified)
     results = [judged.result for judged in verified]
-    good_ids = find_good(decided, prompts)
+    good_ids = find_good(decided, tasks)
     good = [judged for judged in decided if judged.sample.id in good_ids]
-    criterion = name_criterion(prompts)
+    criterion = name_criterion(tasks)
 
     return {
         "samples": len(verified),
         "verified": len(decided),
         "criterion": criterion,
-        "mean_reward": _compute_mean_score(decided, prompts) if criterion == REWARD else None,
+        "mean_reward": _compute_mean_score(decided, tasks) if criterion == REWARD else None,
         "undecided_because": find_commonest_reason(verified),
         "statuses": _count(result.status for result in results),
         "verified_by": count_by_node(verified),
@@ -79,8 +79,8 @@ def _count(names: Iterable[str | None]) -> dict[str, int]:
     return dict(sorted(Counter(filter(None, names)).items()))
 
 
-def _compute_compile_rate(decided: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> float | None:
-    programs = [judged.result for judged in decided if prompts[judged.sample.prompt_id].tests_kind != "answers"]
+def _compute_compile_rate(decided: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> float | None:
+    programs = [judged.result for judged in decided if tasks[judged.sample.prompt_id].tests_kind != "answers"]
 
     # A custom verifier that only reports pass or fail says nothing about compiling.
     if all(result.level == "custom" and result.status not in (COMPILED, COMPILE_ERROR) for result in programs):
@@ -96,25 +96,25 @@ def _compute_timeout_share(decided: Sequence[VerifiedSample]) -> float | None:
 
 
 def list_prompt_rewards(
-    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], counts: Mapping[str, int]
+    verified: Sequence[VerifiedSample], tasks: Mapping[str, Task], counts: Mapping[str, int]
 ) -> list[float]:
     """List each prompt's mean reward, or the share of its `counts` requests that gave a correct, finished answer."""
     groups = group_by_prompt(select_decided(verified))
     rewards = []
     for id_, count in counts.items():
-        prompt = prompts[id_]
+        task = tasks[id_]
         group = groups.get(id_, [])
-        if not prompt.is_scored:
+        if not task.is_scored:
             finished = [judged for judged in group if judged.sample.finish_reason == "stop"]
-            rewards.append(sum(get_score(judged, prompt) for judged in finished) / count)
+            rewards.append(sum(get_score(judged, task) for judged in finished) / count)
         elif group:
-            rewards.append(fmean(get_score(judged, prompt) for judged in group))
+            rewards.append(fmean(get_score(judged, task) for judged in group))
     return rewards
 
 
-def count_prompt_outcomes(decided: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> dict[str, int]:
+def count_prompt_outcomes(decided: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, int]:
     """Count the prompts that these samples solve always, sometimes and never."""
-    good_ids = find_good(decided, prompts)
+    good_ids = find_good(decided, tasks)
     groups = group_by_prompt(decided).values()
     return count_outcomes((sum(judged.sample.id in good_ids for judged in group), len(group)) for group in groups)
 
@@ -154,17 +154,17 @@ def count_by_node(verified: Sequence[VerifiedSample]) -> dict[str, int]:
 
 
 def collect_outcomes(
-    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], groups: Mapping[str, Hashable]
+    verified: Sequence[VerifiedSample], tasks: Mapping[str, Task], groups: Mapping[str, Hashable]
 ) -> dict[str, Outcome]:
     """Return the outcome of each prompt that has a verdict. Its samples are correlated, so their mean is its score."""
     scores = {}
     for id_, samples in group_by_prompt(select_decided(verified)).items():
-        scores[id_] = fmean(get_score(judged, prompts[id_]) for judged in samples)
+        scores[id_] = fmean(get_score(judged, tasks[id_]) for judged in samples)
     return make_outcomes(scores, groups)
 
 
 def summarise_evaluation(
-    verified: Sequence[VerifiedSample], prompts: Mapping[str, Task], groups: Mapping[str, Hashable]
+    verified: Sequence[VerifiedSample], tasks: Mapping[str, Task], groups: Mapping[str, Hashable]
 ) -> Evaluation:
     """Solved shares of one held-out set, by temperature, with 95% intervals over the prompts' groups.
 
@@ -177,12 +177,12 @@ def summarise_evaluation(
 
     result: Evaluation = {
         "prompts": len({judged.sample.prompt_id for judged in verified}),
-        "criterion": name_criterion(prompts),
+        "criterion": name_criterion(tasks),
         "intervals": {},
     }
     other_temperatures = {}
     for temperature, samples in sorted(by_temperature.items()):
-        estimate = estimate_mean(collect_outcomes(samples, prompts, groups).values())
+        estimate = estimate_mean(collect_outcomes(samples, tasks, groups).values())
         if temperature == 0:
             result |= {"greedy": estimate.mean, "greedy_ci": estimate.half_width}
             result["intervals"]["greedy"] = estimate.interval

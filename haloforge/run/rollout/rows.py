@@ -47,24 +47,24 @@ class RolloutRows:
             self.samples[judged.sample.id] = _shrink_sample(judged.sample)
             self.results[judged.sample.id] = _shrink_result(judged.result)
 
-    def add_sample(self, sample: Sample, prompt: Task) -> None:
+    def add_sample(self, sample: Sample, task: Task) -> None:
         self.samples[sample.id] = sample
-        self._samples_file.append(make_sample_row(sample, prompt.text))
+        self._samples_file.append(make_sample_row(sample, task.text))
 
-    def add_result(self, sample: Sample, prompt: Task, result: VerifyResult) -> None:
+    def add_result(self, sample: Sample, task: Task, result: VerifyResult) -> None:
         self.results[sample.id] = result
-        self._verdicts_file.append(make_verdict_row(sample, prompt.text, result))
+        self._verdicts_file.append(make_verdict_row(sample, task.text, result))
 
     def select(self, ids: Collection[str] | None = None) -> list[VerifiedSample]:
         """Return the samples with these ids (None: all) that have a verdict, sorted by prompt and index."""
         selected_ids = self.results if ids is None else [id_ for id_ in ids if id_ in self.results]
         return sort_by_prompt([VerifiedSample(self.samples[id_], self.results[id_]) for id_ in selected_ids])
 
-    def count_into(self, stage: Stage, prompts: Mapping[str, Task]) -> None:
+    def count_into(self, stage: Stage, tasks: Mapping[str, Task]) -> None:
         """Add the stored samples and verdicts to a stage's counts."""
         stage.generated = len(self.samples)
         for id_, result in self.results.items():
-            count_verdict(stage, self.samples[id_], result, prompts)
+            count_verdict(stage, self.samples[id_], result, tasks)
         stage.cached = stage.reached
 
     def close(self) -> None:
@@ -93,9 +93,9 @@ def _digest(text: str) -> str:
     return hashlib.sha256(text.encode(errors="replace")).hexdigest()
 
 
-def count_verdict(stage: Stage, sample: Sample, result: VerifyResult, prompts: Mapping[str, Task]) -> None:
+def count_verdict(stage: Stage, sample: Sample, result: VerifyResult, tasks: Mapping[str, Task]) -> None:
     stage.done += 1
     stage.statuses[result.status] += 1
     if result.status == SCORED:
         stage.reward_sum += result.reward or 0.0
-    stage.solved += is_solved(VerifiedSample(sample, result), prompts[sample.prompt_id])
+    stage.solved += is_solved(VerifiedSample(sample, result), tasks[sample.prompt_id])

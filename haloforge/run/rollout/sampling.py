@@ -51,7 +51,7 @@ class Verifier(Protocol):
 
     @property
     def slots(self) -> int: ...
-    async def verify(self, sample: Sample, prompt: Task) -> VerifyResult: ...
+    async def verify(self, sample: Sample, task: Task) -> VerifyResult: ...
     async def score_batch(self, answers: Sequence[Answer]) -> list[VerifyResult]: ...
     def busy_seconds(self) -> dict[str, float]: ...
 
@@ -94,22 +94,22 @@ class RolloutRunner:
         stage: Stage,
         progress: ProgressListener,
         requests: Iterable[SampleRequest],
-        prompts: Mapping[str, Task],
+        tasks: Mapping[str, Task],
         files: Sequence[RowFile],
     ) -> Rollout:
         """Answer all requests as one stage with a progress line of its own. `files` get samples and verdicts."""
         rows = RolloutRows(*files)
         if rows.samples:
             log.info("Loading cached samples... (%d generated, %d verified)", len(rows.samples), len(rows.results))
-        rows.count_into(stage, prompts)
+        rows.count_into(stage, tasks)
         with closing(rows), progress.during(stage):
-            return await self.fill(rows, requests, prompts, stage)
+            return await self.fill(rows, requests, tasks, stage)
 
     async def fill(
         self,
         rows: RolloutRows,
         requests: Iterable[SampleRequest],
-        prompts: Mapping[str, Task],
+        tasks: Mapping[str, Task],
         stage: Stage,
         faults: FaultCounter | None = None,
         while_generating: Callable[[], AbstractContextManager[None]] = nullcontext,
@@ -127,7 +127,7 @@ class RolloutRunner:
             on_paused: gets each answer that has used up its request's budget. It is not stored or verified here.
             given: samples that do not come from the generator. They are stored and verified with the others.
         """
-        filling = _Filling(self, rows, prompts, stage, faults or self.make_fault_counter(), while_generating, on_paused)
+        filling = _Filling(self, rows, tasks, stage, faults or self.make_fault_counter(), while_generating, on_paused)
         busy_before = self.verifier.busy_seconds()
         start = time.monotonic()
 
@@ -149,7 +149,7 @@ class _Filling:
 
     runner: RolloutRunner
     rows: RolloutRows
-    prompts: Mapping[str, Task]
+    tasks: Mapping[str, Task]
     stage: Stage
     faults: FaultCounter
     while_generating: Callable[[], AbstractContextManager[None]]
@@ -173,7 +173,7 @@ class _Filling:
             self.asked.append(sample.id)
             if sample.id not in self.rows.samples:
                 self.stage.generated += 1
-                self.rows.add_sample(sample, self.prompts[sample.prompt_id])
+                self.rows.add_sample(sample, self.tasks[sample.prompt_id])
             self._queue_if_complete([sample.id])
 
     async def run(self, requests: Iterable[SampleRequest], on_requested: Callable[[], None]) -> None:
@@ -237,25 +237,25 @@ class _Filling:
 
     async def _verify_batches(self) -> None:
         while (batch := await self._batches.get()) is not None:
-            prompt = self.prompts[batch[0].prompt_id]
-            results = await self._verify(batch, prompt)
+            task = self.tasks[batch[0].prompt_id]
+            results = await self._verify(batch, task)
             self._backlog.take(len(batch))
             self.stage.waiting -= len(batch)
 
             for sample, result in zip(batch, results, strict=True):
                 if sample.id not in self.rows.results:  # an interruption may have left a batch half written
-                    count_verdict(self.stage, sample, result, self.prompts)
-                    self.rows.add_result(sample, prompt, result)
+                    count_verdict(self.stage, sample, result, self.tasks)
+                    self.rows.add_result(sample, task, result)
                     self.faults.count(result, len(self.rows.results))
         self._batches.put_nowait(None)  # ends the next worker too
 
-    async def _verify(self, batch: list[Sample], prompt: Task) -> list[VerifyResult]:
+    async def _verify(self, batch: list[Sample], task: Task) -> list[VerifyResult]:
         verifier = self.runner.verifier
-        if prompt.is_scored:
-            return await verifier.score_batch([self.runner.make_scored_answer(sample, prompt) for sample in batch])
+        if task.is_scored:
+            return await verifier.score_batch([self.runner.make_scored_answer(sample, task) for sample in batch])
 
         (sample,) = batch
-        return [await self.runner.cache.judge(Answer(sample.text, prompt), partial(verifier.verify, sample, prompt))]
+        return [await self.runner.cache.judge(Answer(sample.text, task), partial(verifier.verify, sample, task))]
 
 
 class Backlog:

@@ -11,8 +11,8 @@ from typing import Any
 from haloforge.core.records import COMPILED, PASSED, SCORED, UNDECIDED, Task, VerifiedSample
 
 
-def is_solved(judged: VerifiedSample, prompt: Task) -> bool:
-    return solves(judged.result.status, judged.result.metadata, prompt.has_checks)
+def is_solved(judged: VerifiedSample, task: Task) -> bool:
+    return solves(judged.result.status, judged.result.metadata, task.has_checks)
 
 
 def is_solved_leniently(judged: VerifiedSample) -> bool:
@@ -33,18 +33,18 @@ def compute_score(status: str, reward: float | None, metadata: Mapping[str, Any]
     return float(solves(status, metadata, has_checks))
 
 
-def get_score(judged: VerifiedSample, prompt: Task) -> float:
+def get_score(judged: VerifiedSample, task: Task) -> float:
     result = judged.result
-    return compute_score(result.status, result.reward, result.metadata, prompt.has_checks)
+    return compute_score(result.status, result.reward, result.metadata, task.has_checks)
 
 
-def find_good(verified: Sequence[VerifiedSample], prompts: Mapping[str, Task]) -> set[str]:
+def find_good(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> set[str]:
     """Return the ids of the samples that solve their prompt, or whose reward is above their prompt's mean."""
     good_ids = set()
     for id_, group in group_by_prompt(select_decided(verified)).items():
-        scores = [get_score(judged, prompts[id_]) for judged in group]
+        scores = [get_score(judged, tasks[id_]) for judged in group]
         # `statistics.mean` is exact. With a rounded mean, equal rewards could all lie above it.
-        threshold = statistics.mean(scores) if prompts[id_].is_scored else 0.0
+        threshold = statistics.mean(scores) if tasks[id_].is_scored else 0.0
         good_ids |= {judged.sample.id for judged, score in zip(group, scores, strict=True) if score > threshold}
     return good_ids
 

@@ -272,7 +272,7 @@ def test_a_class_gets_fields_that_the_built_in_verifiers_refuse(place):
     (place / "gold.py").write_text(SAME_AS_GOLD)
     (place / "tasks.jsonl").write_text('{"prompt": "How many?", "gold_query": "count"}')
     config = RaftConfig.model_validate({"prompts": "tasks.jsonl", "verifier": "gold.py:Gold"})
-    (task,) = read_all_tasks(config, {}).prompts.values()
+    (task,) = read_all_tasks(config, {}).tasks.values()
     check_ready("gold.py:Gold", {}, [task])
     assert verdict(get_verifier("gold.py:Gold"), Answer("count", task)).success
     with pytest.raises(BadInput, match="'gold_query', which haloforge does not read"):

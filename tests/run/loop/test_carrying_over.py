@@ -33,7 +33,7 @@ class Pausing(Following):
 
 def make(path, generator, overlaps=False, **raft):
     run = make_small(path, generator, None, None, overlaps, **{"num_cycles": 1, "prompts_per_update": 10, **raft})
-    run.prompts = {str(number): prompt(str(number)) for number in range(200)}
+    run.tasks = {str(number): prompt(str(number)) for number in range(200)}
     return run
 
 

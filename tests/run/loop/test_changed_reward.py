@@ -76,7 +76,7 @@ def test_a_finished_run_selects_by_the_new_reward_also_if_the_scoring_is_interru
 def test_lower_rewards_after_an_edit_are_no_collapse_and_the_open_update_is_scored_anew(tmp_path):
     def make(edit, fail_after=None):
         run = make_scored(tmp_path, never_learn(), Edited(edit, fail_after), num_cycles=1, prompts_per_update=16)
-        run.prompts = make_tasks("p", 64)
+        run.tasks = make_tasks("p", 64)
         run.held_out = {}
         return validate_on(run, ())
 

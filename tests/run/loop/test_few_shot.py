@@ -79,7 +79,7 @@ def test_samples_are_drawn_with_help_and_trained_on_without(tmp_path):
 
     generator = Helped(lambda request, _: "good" if request.for_training else "bad")
     run = make_run(tmp_path / "run", generator, num_cycles=1)
-    run.prompts = add_few_shot(TRAINED, (Turn("user", "look here"),))
+    run.tasks = add_few_shot(TRAINED, (Turn("user", "look here"),))
     run.held_out = {name: add_few_shot(group, EXAMPLE) for name, group in HELD_OUT.items()}
     learned = []
     update = run.trainer.update
@@ -105,7 +105,7 @@ def test_help_ends_after_its_cycles(tmp_path):
     run.config = run.config.model_copy(
         update={"generation": run.config.generation.model_copy(update={"few_shot_cycles": 2})}
     )
-    run.prompts = add_few_shot(TRAINED, EXAMPLE)
+    run.tasks = add_few_shot(TRAINED, EXAMPLE)
     assert [entry["pass_rate"] for entry in play(run)["cycles"][1:]] == [1, 1, 0]
 
 

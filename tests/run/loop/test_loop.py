@@ -531,7 +531,7 @@ def warn_without_tests(folder, write, cycles):
             return VerifyResult(True, 0.5, status="compiled", code=code, metadata={"language": "cpp"})
 
     run = make_run(folder, FakeGenerator(lambda request, _: request.id), Compiling(), num_cycles=cycles, held_out={})
-    run.prompts = {id: prompt(id, checks=False) for id in "abcd"}
+    run.tasks = {id: prompt(id, checks=False) for id in "abcd"}
     return [entry.get("warnings", []) for entry in play(run)["cycles"][1:]]
 
 

@@ -15,7 +15,7 @@ PROSE = CODE + "This program returns zero, which tells of success."
 
 def make(path, answer, **raft):
     run = make_small(path, Scaling(answer), **{"num_cycles": 1, "prompts_per_update": 20, **raft})
-    run.prompts = {str(number): prompt(str(number)) for number in range(140)}
+    run.tasks = {str(number): prompt(str(number)) for number in range(140)}
     return run
 
 

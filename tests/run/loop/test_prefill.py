@@ -40,7 +40,7 @@ def play_hard(path, control_of=None, **raft):
         return "good" if control_of or request.form.prefill or request.prompt.id != HARD else "bad"
 
     run = make_small(path, Following(answer), **{"num_cycles": 6, "prefill_from_reference": True, **raft})
-    run.prompts = {id: replace(prompt, reference="line\n" * 8) for id, prompt in TRAINED.items()}
+    run.tasks = {id: replace(prompt, reference="line\n" * 8) for id, prompt in TRAINED.items()}
     run.control_of = control_of
     play(run)
     return given

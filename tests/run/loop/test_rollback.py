@@ -56,7 +56,7 @@ def make(path, harm, overlaps=False, broken=None, breaking=(5,), validation=VALI
     trainer = BreakingTrainer(broken, {f"cycle_1_update_{number}" for number in breaking})
     settings = {"prompts_per_update": 16, "num_cycles": 1, "samples_per_prompt": 1, **raft}
     run = make_small(path, Breaking(broken, harm), None, trainer, overlaps, **settings)
-    run.prompts = {str(number): prompt(str(number)) for number in range(224)}
+    run.tasks = {str(number): prompt(str(number)) for number in range(224)}
     return validate_on(run, validation, interval=96)
 
 
@@ -186,7 +186,7 @@ def test_the_rise_of_the_temperature_is_no_collapse_and_hides_no_later_one(tmp_p
         return "bad" if is_unlucky or run.generator.adapter in run.trainer.broken else "good"
 
     run = make(tmp_path, "wrong", overlaps, breaking=breaking, validation=(), prompts_per_update=128)
-    run.prompts = {str(number): prompt(str(number)) for number in range(128 * 12)}
+    run.tasks = {str(number): prompt(str(number)) for number in range(128 * 12)}
     run.held_out = {}
     run.generator.answer = answer
     statistics = play(run)

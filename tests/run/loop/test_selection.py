@@ -208,7 +208,7 @@ def select_in_update(samples, raft, **changes):
 
 
 def select_in_cycle(run, cycle, samples):
-    run.prompts = PROMPTS
+    run.tasks = PROMPTS
     source = run.curriculum.make_source(cycle, overlaps=False, is_from_adapter=False)
     run.folder.close()
     return [judged.sample.id for judged in source.select(samples, source.plan(1)).kept]

@@ -16,7 +16,7 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import find_test_figures
 from haloforge.run.loop.decisions import NEIGHBOURS
 from haloforge.run.loop.final_model import RESUMING_CYCLES
-from haloforge.run.loop.training_prompts import shuffle_ids
+from haloforge.run.loop.training_tasks import shuffle_ids
 from haloforge.run.reports.report import format_details
 from haloforge.run.reports.status import read_status
 from tests.support.fake_runs import Following, make_small, play, read_ending, results
@@ -36,7 +36,7 @@ class Night:
             return "good" if request.seed % 3 or not request.temperature else "bad"
 
         run = make_small(path, Following(answer), overlaps=overlaps, **{"num_cycles": 1} | raft)
-        run.prompts = {str(n): prompt(str(n)) for n in range(168)}
+        run.tasks = {str(n): prompt(str(n)) for n in range(168)}
         run.held_out = {"heldout": {f"h{n}": prompt(f"h{n}") for n in range(held_out)}}
         run.config.evaluation, run.sheet = EvaluationBlock(), TimeSheet(lambda: self.now)
         run.deadline = hours and Deadline.after(hours * HOUR)

@@ -208,7 +208,7 @@ def test_samples_go_where_a_prompt_is_solved_sometimes(tmp_path):
 
 def test_dynamic_sampling_leaves_no_cycle_without_prompts(tmp_path):
     run = make_small(tmp_path / "run", Following(lambda *_: "good"), num_cycles=4, dynamic_sampling=True, held_out={})
-    run.prompts = {"a": prompt("a")}
+    run.tasks = {"a": prompt("a")}
     assert [entry["samples"] for entry in play(run)["cycles"][1:]] == [4] * 4
 
 
@@ -264,7 +264,7 @@ def test_prompts_are_counted_by_how_often_they_are_solved(tmp_path):
         return "good" if number < 40 or (number < 70 and request.index) else "bad"
 
     run = make_small(tmp_path / "run", Following(answer), num_cycles=1, prompts_per_update=10, held_out={})
-    run.prompts = {str(number): prompt(str(number)) for number in range(120)}
+    run.tasks = {str(number): prompt(str(number)) for number in range(120)}
     statistics = play(run)
     assert statistics["cycles"][1]["outcomes"] == {"always": 40, "sometimes": 30, "never": 50}
     assert "| 40/30/50 |" in markdown(statistics)

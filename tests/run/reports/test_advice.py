@@ -10,7 +10,7 @@ from tests.support.fakes import FakeTrainer, prompt
 
 
 def end_after(run, updates):
-    async def end_in_time(cycle):
+    async def end_in_time(cycle, display):
         if len(cycle.done) == updates:
             raise TimeIsUp
 
@@ -35,7 +35,7 @@ def test_the_steps_of_a_first_cycle_that_the_deadline_ended_are_counted(tmp_path
 )
 def test_equal_rewards_are_not_called_unsolved_tasks(tmp_path, usual, rare, cause):
     run = make_scored(tmp_path, Following(lambda request, _: rare if request.id == "1/p0/0" else usual), num_cycles=1)
-    run.prompts = make_tasks("p", 20)
+    run.tasks = make_tasks("p", 20)
     run.held_out = {"test": make_tasks("t", 60)}
     play(run)
     assert f"likely cause: {cause}" in read_ending(tmp_path)
@@ -49,7 +49,7 @@ def offers_a_command(path):
 def test_no_command_is_offered_after_a_collapse_without_a_rollback_left(tmp_path):
     generator = Following(lambda request, _: "bad" if generator.adapter else "good")
     run = make_small(tmp_path, generator, max_undos=0, prompts_per_update=32)
-    run.prompts = {str(n): prompt(str(n)) for n in range(96)}
+    run.tasks = {str(n): prompt(str(n)) for n in range(96)}
     with pytest.raises(RunStopped, match="has broken the model"):
         play(run)
 

@@ -9,7 +9,7 @@ from typing import Any
 from haloforge.core.records import Sample, SampleRequest, VerifiedSample
 from haloforge.engine.seeds import derive_seed
 from haloforge.run.folders.statistics import CycleEntry, UpdateEntry
-from haloforge.run.loop.training_prompts import TrainingPrompts
+from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import CyclePlan, Update, list_updates
 from haloforge.run.objectives import Selection
 from haloforge.run.rollout.rows import RolloutRows
@@ -38,9 +38,9 @@ class SampleSource(ABC):
     ends_at_regression = False
     """Whether a validation regression ends the cycle."""
 
-    def __init__(self, prompts: TrainingPrompts, cycle: int, number_in_stage: int) -> None:
-        self.prompts = prompts
-        self.config = prompts.config
+    def __init__(self, tasks: TrainingTasks, cycle: int, number_in_stage: int) -> None:
+        self.tasks = tasks
+        self.config = tasks.config
         self.cycle = cycle
         self.number_in_stage = number_in_stage
         """The cycle's number among those of its kind, from 1. Schedules and the optimizer begin anew at 1."""

@@ -16,7 +16,7 @@ from haloforge.run.folders.statistics import UpdateEntry
 from haloforge.run.loop.policy import SamplingPolicy
 from haloforge.run.loop.sources.model import ModelSource
 from haloforge.run.loop.sources.references import References, ReferenceSource
-from haloforge.run.loop.training_prompts import TrainingPrompts
+from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import CyclePlan, Update, read_update_size
 from haloforge.run.objectives import Selection
 from haloforge.run.reports import skip_reasons
@@ -51,9 +51,9 @@ class ControlSource(UniformSource):
 
     rolls_back = False  # its degradation is what a control measures
 
-    def __init__(self, prompts: TrainingPrompts, policy: SamplingPolicy, real_run: RunFolder) -> None:
-        self._real = RealCycle(real_run, prompts, policy.cycle)
-        super().__init__(prompts, policy)
+    def __init__(self, tasks: TrainingTasks, policy: SamplingPolicy, real_run: RunFolder) -> None:
+        self._real = RealCycle(real_run, tasks, policy.cycle)
+        super().__init__(tasks, policy)
 
     def _plan_cycle(self) -> CyclePlan:
         return self._real.copy_plan(super()._plan_cycle())
@@ -66,7 +66,7 @@ class ControlSource(UniformSource):
         earlier = super().find_earlier_samples()
         real_run = self._real.run
         has_same_size = read_update_size(real_run) == self.config.raft.prompts_per_update
-        if self.cycle == 1 and has_same_size and have_same_start(self.prompts.folder, real_run):
+        if self.cycle == 1 and has_same_size and have_same_start(self.tasks.folder, real_run):
             earlier.append(RolloutRows(*(real_run.rows(1, name) for name in TRAINING_FILES)))
         return earlier
 
@@ -87,9 +87,9 @@ class ControlReferenceSource(ReferenceSource):
 
     ends_at_regression = False
 
-    def __init__(self, prompts: TrainingPrompts, cycle: int, references: References, real_run: RunFolder) -> None:
-        self._real = RealCycle(real_run, prompts, cycle)
-        super().__init__(prompts, cycle, references)
+    def __init__(self, tasks: TrainingTasks, cycle: int, references: References, real_run: RunFolder) -> None:
+        self._real = RealCycle(real_run, tasks, cycle)
+        super().__init__(tasks, cycle, references)
 
     def _plan_cycle(self) -> CyclePlan:
         return self._real.copy_plan(super()._plan_cycle())
@@ -108,9 +108,9 @@ def have_same_start(control: RunFolder, real_run: RunFolder) -> bool:
 class RealCycle:
     """What the real run did in one cycle."""
 
-    def __init__(self, run: RunFolder, prompts: TrainingPrompts, cycle: int) -> None:
+    def __init__(self, run: RunFolder, tasks: TrainingTasks, cycle: int) -> None:
         self.run = run
-        self._prompts = prompts
+        self._tasks = tasks
         self._cycle = cycle
         self.updates = run.read_updates([cycle])
         self._is_open = run.has_begun(cycle) and "trained" not in run.cycle(cycle)
@@ -120,7 +120,7 @@ class RealCycle:
 
     def _count_kept(self) -> list[int]:
         is_waiting = self._is_open and not self.updates
-        if self._prompts.config.raft.update_size or is_waiting:
+        if self._tasks.config.raft.update_size or is_waiting:
             return [update["kept"] for update in self.updates]
         return [sum(1 for _ in self.run.rows(self._cycle, "kept").read())]
 
@@ -131,7 +131,7 @@ class RealCycle:
                 raise BadInput(f"{self.run.path} (raft.control_of) has not finished an update: continue that run first")
             return own
 
-        raft = self._prompts.config.raft
+        raft = self._tasks.config.raft
         prefills: dict[str, str] = {}
         if raft.prefill_from_reference:
             for update in self.updates:
@@ -140,12 +140,12 @@ class RealCycle:
             return CyclePlan(own.groups, prefills)
 
         followed = CyclePlan([update["prompts"] for update in self.updates], prefills)
-        self._require_prompts(followed)
+        self._require_tasks(followed)
         return _add_rest_of_cycle(followed, own) if self._is_open else followed
 
     def may_follow(self, number: int) -> bool:
         """Whether the control may begin update `number`. If the real run has ended before it, this is recorded."""
-        run = self._prompts.folder.statistics["run"]
+        run = self._tasks.folder.statistics["run"]
         run.pop("is_caught_up", None)
         if not self._is_open or number <= len(self.kept_counts):
             return True
@@ -154,8 +154,8 @@ class RealCycle:
         log.info("the control ends with the real run, after %d updates of cycle %d", number - 1, self._cycle)
         return False
 
-    def _require_prompts(self, plan: CyclePlan) -> None:
-        unknown = [id_ for group in plan.groups for id_ in group if id_ not in self._prompts.by_id]
+    def _require_tasks(self, plan: CyclePlan) -> None:
+        unknown = [id_ for group in plan.groups for id_ in group if id_ not in self._tasks.by_id]
         if unknown:
             raise BadInput(
                 f"{self.run.path} (raft.control_of) was trained on prompts that this run does not have, such as "

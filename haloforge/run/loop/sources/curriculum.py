@@ -26,7 +26,7 @@ from haloforge.run.loop.sources.control import ControlReferenceSource, ControlSo
 from haloforge.run.loop.sources.model import ModelSource
 from haloforge.run.loop.sources.references import References, ReferenceSource
 from haloforge.run.loop.stopping import count_cycles, count_cycles_with_updates
-from haloforge.run.loop.training_prompts import TrainingPrompts
+from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import UpdateSize, read_update_size
 
 log = logging.getLogger("haloforge")
@@ -36,19 +36,19 @@ MIN_REFERENCES = 32
 """Fewer references than this could hardly show a gain on validation tasks that were drawn from the whole file."""
 
 
-def choose_curriculum(prompts: TrainingPrompts, references: References | None, control_of: Path | None) -> Curriculum:
+def choose_curriculum(tasks: TrainingTasks, references: References | None, control_of: Path | None) -> Curriculum:
     if control_of:
-        return ControlCurriculum(prompts, references, RunFolder.read(control_of))
-    return Curriculum(prompts, references, leader=prompts.folder)
+        return ControlCurriculum(tasks, references, RunFolder.read(control_of))
+    return Curriculum(tasks, references, leader=tasks.folder)
 
 
 class Curriculum:
     """The course of a run that makes its own decisions."""
 
-    def __init__(self, prompts: TrainingPrompts, references: References | None, leader: RunFolder) -> None:
-        self._prompts = prompts
-        self._config = prompts.config
-        self._folder = prompts.folder
+    def __init__(self, tasks: TrainingTasks, references: References | None, leader: RunFolder) -> None:
+        self._tasks = tasks
+        self._config = tasks.config
+        self._folder = tasks.folder
         self._references = references
         self.leader = leader
         """The run whose stored decisions apply: this one itself, or a control's real run."""
@@ -73,7 +73,7 @@ class Curriculum:
         """Return a cycle's size, by which the cost of checks and evaluations is judged."""
         if self._references and self.is_trial(cycle):
             return len(self._references.texts) * self._config.raft.samples_per_prompt
-        return self._prompts.count_samples(cycle)
+        return self._tasks.count_samples(cycle)
 
     def is_trial(self, cycle: int) -> bool:
         """Whether validation decides if the run keeps what it learns in this cycle."""
@@ -106,15 +106,15 @@ class Curriculum:
             return self._make_reference_source(cycle, self._get_references(cycle))
 
         history = self.leader.read_updates(self._folder.list_sampled_cycles(cycle))
-        return self._make_model_source(SamplingPolicy(self._prompts, cycle, int(overlaps), is_from_adapter, history))
+        return self._make_model_source(SamplingPolicy(self._tasks, cycle, int(overlaps), is_from_adapter, history))
 
     def _make_model_source(self, policy: SamplingPolicy) -> SampleSource:
         if self._config.raft.selection == "uniform":
-            return UniformSource(self._prompts, policy)
-        return ModelSource(self._prompts, policy)
+            return UniformSource(self._tasks, policy)
+        return ModelSource(self._tasks, policy)
 
     def _make_reference_source(self, cycle: int, references: References) -> SampleSource:
-        return ReferenceSource(self._prompts, cycle, references)
+        return ReferenceSource(self._tasks, cycle, references)
 
     def _get_references(self, cycle: int) -> References:
         """Return the references, without Markdown fences if the model itself answers without them."""
@@ -203,10 +203,10 @@ class ControlCurriculum(Curriculum):
         return self._config.raft.num_cycles or max(1, count_cycles_with_updates(self.leader))
 
     def _make_model_source(self, policy: SamplingPolicy) -> SampleSource:
-        return ControlSource(self._prompts, policy, self._read_real_run())
+        return ControlSource(self._tasks, policy, self._read_real_run())
 
     def _make_reference_source(self, cycle: int, references: References) -> SampleSource:
-        return ControlReferenceSource(self._prompts, cycle, references, self._read_real_run())
+        return ControlReferenceSource(self._tasks, cycle, references, self._read_real_run())
 
     def _read_real_run(self) -> RunFolder:
         """Read it again for each cycle, because it may still be training."""

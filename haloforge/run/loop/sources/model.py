@@ -16,7 +16,7 @@ from haloforge.run.folders.statistics import REWARD, CycleEntry, UpdateEntry, co
 from haloforge.run.loop.policy import SamplingPolicy, observe_answers
 from haloforge.run.loop.selection import select_samples
 from haloforge.run.loop.sources.base import SampleSource
-from haloforge.run.loop.training_prompts import TrainingPrompts
+from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import CyclePlan, Update, plan_sampling
 from haloforge.run.objectives import Selection
 from haloforge.run.reports.tables import format_share
@@ -29,14 +29,14 @@ log = logging.getLogger("haloforge")
 class ModelSource(SampleSource):
     rolls_back = True
 
-    def __init__(self, prompts: TrainingPrompts, policy: SamplingPolicy) -> None:
+    def __init__(self, tasks: TrainingTasks, policy: SamplingPolicy) -> None:
         self._policy = policy
         self.staleness = policy.staleness
-        self.stage_name = "learn" if prompts.config.raft.update_size else "generate & verify"
-        super().__init__(prompts, policy.cycle, prompts.count_in_stage(policy.cycle))
+        self.stage_name = "learn" if tasks.config.raft.update_size else "generate & verify"
+        super().__init__(tasks, policy.cycle, tasks.count_in_stage(policy.cycle))
 
     def _plan_cycle(self) -> CyclePlan:
-        return plan_sampling(self.prompts, self.cycle, self.history)
+        return plan_sampling(self.tasks, self.cycle, self.history)
 
     def plan(self, number: int) -> Update:
         return self._policy.adapt(self.updates[number - 1], len(self.updates))
@@ -46,18 +46,18 @@ class ModelSource(SampleSource):
         for planned in self.updates[: update.number]:
             prefills |= planned.prefills
 
-        requests = [self.prompts.continue_request(sample, prefills) for sample in continued]
-        requests += self.prompts.make_requests(self.cycle, update.counts, update.prefills)
+        requests = [self.tasks.continue_request(sample, prefills) for sample in continued]
+        requests += self.tasks.make_requests(self.cycle, update.counts, update.prefills)
         return [_apply_decisions(request, update) for request in requests]
 
     def find_earlier_samples(self) -> list[RolloutRows]:
         """Return the samples of a forecast, which are the starting model's."""
         if self.cycle > 1:
             return []
-        return [RolloutRows(*(self.prompts.folder.rows(1, name) for name in FORECAST_FILES))]
+        return [RolloutRows(*(self.tasks.folder.rows(1, name) for name in FORECAST_FILES))]
 
     def select(self, verified: Sequence[VerifiedSample], update: Update) -> Selection:
-        return select_samples(verified, self.prompts.by_id, self.config.raft, update, self._selection_seed)
+        return select_samples(verified, self.tasks.by_id, self.config.raft, update, self._selection_seed)
 
     def choose_learning_rate(self) -> float:
         rate = self.config.compute_learning_rate(self.number_in_stage, self._policy.has_refining_rate())
@@ -71,11 +71,11 @@ class ModelSource(SampleSource):
         self._policy.observe(update, logs_changes=is_new)
 
     def measure_update(self, verified: Sequence[VerifiedSample], new: Sequence[Sample]) -> dict[str, Any]:
-        observed = observe_answers(verified, new, self.prompts.by_id) if self.config.raft.adaptive else {}
+        observed = observe_answers(verified, new, self.tasks.by_id) if self.config.raft.adaptive else {}
         return {"reward_figures": self._summarise_rewards(verified), "observed": observed}
 
     def _summarise_rewards(self, verified: Sequence[VerifiedSample]) -> dict[str, float]:
-        by_prompt = list_rewards(verified, self.prompts.by_id, self.config.raft)
+        by_prompt = list_rewards(verified, self.tasks.by_id, self.config.raft)
         groups = [list(rewards.values()) for rewards in by_prompt]
         if not groups:
             return {}
@@ -85,7 +85,7 @@ class ModelSource(SampleSource):
         }
 
     def measure_cycle(self, verified: Sequence[VerifiedSample]) -> CycleEntry:
-        return metrics.summarise_samples(verified, self.prompts.by_id) | {"selection": self.config.raft.selection}
+        return metrics.summarise_samples(verified, self.tasks.by_id) | {"selection": self.config.raft.selection}
 
     def log_rates(self, entry: CycleEntry) -> None:
         rates = f"pass rate {format_share(entry['pass_rate'])}, compile rate {format_share(entry['compile_rate'])}"

@@ -9,7 +9,7 @@ from haloforge.config import RaftBlock, recipe
 from haloforge.core.records import Sample, Task, VerifiedSample
 from haloforge.run.folders.statistics import CycleEntry
 from haloforge.run.loop.sources.base import SampleSource
-from haloforge.run.loop.training_prompts import TrainingPrompts, format_sample_id
+from haloforge.run.loop.training_tasks import TrainingTasks, format_sample_id
 from haloforge.run.loop.update_planning import CyclePlan, Update, split_evenly
 from haloforge.run.objectives import Selection
 from haloforge.run.objectives.raft import select_best
@@ -40,22 +40,22 @@ class ReferenceSource(SampleSource):
     min_steps = recipe.MIN_REFERENCE_STEPS
     ends_at_regression = True
 
-    def __init__(self, prompts: TrainingPrompts, cycle: int, references: References) -> None:
+    def __init__(self, tasks: TrainingTasks, cycle: int, references: References) -> None:
         self._references = references
-        super().__init__(prompts, cycle, number_in_stage=cycle)
+        super().__init__(tasks, cycle, number_in_stage=cycle)
 
     def _plan_cycle(self) -> CyclePlan:
         raft = self.config.raft
-        ids = [id_ for id_ in self.prompts.by_id if id_ in self._references.texts]
+        ids = [id_ for id_ in self.tasks.by_id if id_ in self._references.texts]
         if not raft.update_size:
             return CyclePlan([dict.fromkeys(ids, 1)], prefills={})
 
         size = min(raft.update_size * raft.samples_per_prompt, MAX_UPDATE_REFERENCES)
-        finished = [update["prompts"] for update in self.prompts.folder.read_updates([self.cycle])]
-        return CyclePlan(_split_epoch(self.prompts.shuffle(self.cycle, ids), size, finished), prefills={})
+        finished = [update["prompts"] for update in self.tasks.folder.read_updates([self.cycle])]
+        return CyclePlan(_split_epoch(self.tasks.shuffle(self.cycle, ids), size, finished), prefills={})
 
     def make_samples(self, update: Update) -> list[Sample]:
-        return [self._make_sample(self.prompts.by_id[id_]) for id_ in update.counts]
+        return [self._make_sample(self.tasks.by_id[id_]) for id_ in update.counts]
 
     def _make_sample(self, task: Task) -> Sample:
         """A reference that is longer than `generation.max_new_tokens` counts as truncated."""
@@ -74,14 +74,14 @@ class ReferenceSource(SampleSource):
 
     def select(self, verified: Sequence[VerifiedSample], update: Update) -> Selection:
         """Keep every reference that passes, whatever the run's objective and selection are."""
-        return select_best(verified, self.prompts.by_id, RaftBlock(), self._selection_seed)
+        return select_best(verified, self.tasks.by_id, RaftBlock(), self._selection_seed)
 
     def choose_learning_rate(self) -> float:
         return self.config.compute_learning_rate(self.number_in_stage)
 
     def measure_cycle(self, verified: Sequence[VerifiedSample]) -> CycleEntry:
         """There are no rates, because references say nothing of the model."""
-        counts = tally_samples(verified, self.prompts.by_id)
+        counts = tally_samples(verified, self.tasks.by_id)
         return counts | {"pass_rate": None, "compile_rate": None, "outcomes": {}, "selection": "references"}
 
 

@@ -143,7 +143,7 @@ def test_a_run_names_tasks_that_an_empty_result_would_pass_and_does_not_train_on
     rows = [ROW | {"id": "fine"}, ROW | {"id": "empty", "prompt": "Who is 99?", "reference": f"{ROW['reference']}99"}]
     (shop.parent / "tasks.json").write_text(json.dumps(rows))
     files = {"model": str(shop.parent / "model"), "prompts": str(shop.parent / "tasks.json")}
-    assert [*prepare_run(RaftConfig.model_validate(files | {"generation": {"max_new_tokens": 8}})).prompts] == ["fine"]
+    assert [*prepare_run(RaftConfig.model_validate(files | {"generation": {"max_new_tokens": 8}})).tasks] == ["fine"]
     assert "not trained on: prompt 'empty': any query that finds nothing would pass" in caplog.text
     assert [row["id"] for row in load_rows(files["prompts"])] == ["fine"]
     validated = CliRunner().invoke(app, ["data", "validate", files["prompts"]])

@@ -1,4 +1,4 @@
-"""The prompts that a run trains on: which of them each cycle takes, and the requests for their samples."""
+"""The tasks that a run trains on: which of them each cycle takes, and the requests for their samples."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from haloforge.run.objectives import Objective, find_objective
 
 
 @dataclass(frozen=True)
-class TrainingPrompts:
+class TrainingTasks:
     by_id: Mapping[str, Task]
     config: RaftConfig
     folder: RunFolder
@@ -28,16 +28,16 @@ class TrainingPrompts:
     @cached_property
     def are_scored(self) -> bool:
         """Whether a reward function scores the samples."""
-        return any(prompt.is_scored for prompt in self.by_id.values())
+        return any(task.is_scored for task in self.by_id.values())
 
     def choose(self, cycle: int) -> list[str]:
-        """The ids of the cycle's prompts: all, or the next `raft.prompts_per_cycle` of a random order."""
+        """The ids of the cycle's tasks: all, or the next `raft.prompts_per_cycle` of a random order."""
         ids = list(self.by_id)
         size = self.config.raft.prompts_per_cycle
         if size is None or size >= len(ids):
             return ids
 
-        # Each pass over all prompts has an order of its own, and is divided evenly.
+        # Each pass over all tasks has an order of its own, and is divided evenly.
         cycles_per_epoch = ceil(len(ids) / size)
         epoch, part = divmod(cycle - 1, cycles_per_epoch)
         shuffled = shuffle_ids(ids, derive_seed(self.config.seed, "spread", epoch))
@@ -72,18 +72,18 @@ class TrainingPrompts:
         has_few_shot = settings.few_shot_cycles is None or cycle_in_stage <= settings.few_shot_cycles
 
         for id_, count in counts.items():
-            prompt = self.by_id[id_]
-            form = replace(prompt.form, prefill=(prefills or {}).get(id_, prompt.form.prefill))
+            task = self.by_id[id_]
+            form = replace(task.form, prefill=(prefills or {}).get(id_, task.form.prefill))
             if not has_few_shot:
-                prompt = replace(prompt, few_shot=())
+                task = replace(task, few_shot=())
 
             for index in range(count):
                 yield SampleRequest(
-                    id=format_sample_id(cycle, prompt.id, index),
-                    prompt=prompt,
+                    id=format_sample_id(cycle, task.id, index),
+                    prompt=task,
                     cycle=cycle,
                     index=index,
-                    seed=derive_seed(self.config.seed, "sample", cycle, prompt.id, index),
+                    seed=derive_seed(self.config.seed, "sample", cycle, task.id, index),
                     temperature=temperature,
                     max_new_tokens=settings.max_new_tokens,
                     top_p=settings.top_p,
@@ -114,5 +114,5 @@ def parse_prompt_id(sample_id: str) -> str:
 
 def make_training_example(sample: Sample, weight: float = 1.0) -> TrainingExample:
     """The sample's tokens after its prompt. The few-shot context is left out, so the model learns to do without it."""
-    prompt = sample.bare_prompt_token_ids or sample.prompt_token_ids
-    return TrainingExample(sample.id, prompt, sample.token_ids, sample.seen, weight, sample.logprobs or ())
+    prompt_ids = sample.bare_prompt_token_ids or sample.prompt_token_ids
+    return TrainingExample(sample.id, prompt_ids, sample.token_ids, sample.seen, weight, sample.logprobs or ())

@@ -11,15 +11,15 @@ raft:
   objective: raft                         # or rloo, grpo
   # keep_top_percent: 1.0                 # share of each prompt's eligible samples that is kept, at least one
 
-generation:
-  max_new_tokens: 1024
-  # temperature: 0.7
+# generation:
+#   max_new_tokens: 1024
+#   temperature: 0.7                      # constant if you set it; unset, it rises to 1
 
 training:
   epochs: 1
   # batch_size: 4
   # gradient_accumulation_steps: 1
-  # learning_rate: 2e-4                   # constant, unless you set raft.lr_decay
+  # learning_rate: 2e-4                   # constant if you set it; unset, it drops to a quarter
 
 hardware:
   gradient_checkpointing: true

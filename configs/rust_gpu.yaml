@@ -10,7 +10,6 @@ raft:
 
 generation:
   temperature: 0.8
-  max_new_tokens: 1024
   max_model_len: 4096
   tell_language: true
 

@@ -9,10 +9,6 @@ raft:
   num_cycles: 5
   samples_per_prompt: 8
 
-generation:
-  max_new_tokens: 1024
-  temperature: 0.7
-
 verifier:
   type: execution
 

@@ -32,7 +32,6 @@ from haloforge.core.sealing import seal_secrets
 
 MIN_REQUESTS = 64
 """With fewer requests in flight, a CPU spends much of each decoding step on reading the weights."""
-MIN_DECAYED_LEARNING_RATE = 1e-6
 
 
 class RaftBlock(Block):
@@ -64,7 +63,8 @@ class RaftBlock(Block):
     (docs/concepts/raft.md#what-a-run-decides-by-itself)."""
     refine: bool = True
     """After its first 640 samples, RAFT samples at temperature 1 and trains at `training.refining_rate`. A run with an
-    initial adapter uses that rate from its first step. A temperature or learning rate that you changed is kept."""
+    initial adapter uses that rate from its first step. A temperature or learning rate that you set is kept,
+    also if it equals the default."""
     dynamic_sampling: bool = False
     """Samples prompts that were always or never solved less often, and gives their samples to prompts with mixed
     results. Off because it was no better at an equal number of samples."""
@@ -421,14 +421,8 @@ class RaftConfig(RootBlock):
         rate = recipe.LEARNING_RATES[self.method]
         if "learning_rate" not in self.training.model_fields_set and rate != self.training.learning_rate:
             self.training = self.training.model_copy(update={"learning_rate": rate})
+            self.training.model_fields_set.remove("learning_rate")  # it is a default, not the user's choice
         return self
-
-    def compute_learning_rate(self, cycle: int, refines: bool = False) -> float:
-        """The learning rate after decay. The floor limits the decay, and never raises a rate that was set lower."""
-        initial = self.training.learning_rate
-        if refines:
-            initial = self.training.refining_rate or recipe.REFINING_SHARE * initial
-        return max(min(initial, MIN_DECAYED_LEARNING_RATE), initial * self.raft.lr_decay ** (cycle - 1))
 
     @property
     def start_point(self) -> str | None:

@@ -79,7 +79,7 @@ def run_job(
     pinned = PinnedLine()
 
     # These imports take seconds, which `--help` and a bad flag should not wait for.
-    from haloforge.jobs.raft_setup import make_curriculum, set_up_run
+    from haloforge.jobs.raft_setup import set_up_run
     from haloforge.run.loop.forecast import forecast
     from haloforge.run.loop.raft import run_raft
     from haloforge.run.loop.stopping import is_finished
@@ -107,7 +107,7 @@ def run_job(
         log.info("live page: %s", format_command("haloforge", "ui", folder.path))
         has_new_reward = _compare_identities(folder, config, prepared)
 
-        num_cycles = make_curriculum(config, prepared, folder).count_cycles(deadline)
+        num_cycles = prepared.make_curriculum(config, folder).count_cycles(deadline)
         if forecast_s is not None or has_new_reward or not is_finished(folder, config, num_cycles):
             sheet.carry_over(folder.statistics["run"].get("seconds", {}))
             run_with_restarts(attempt, folder.path)
@@ -149,6 +149,7 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
         f"reference solutions for SFT: {len(prepared.references.texts) if prepared.references else 'none'}",
         f"samples per cycle: {samples}; cycles: {cycles}; verifier: {config.verifier.type}",
         *_describe_recipe(config, len(prepared.training)),
+        *_describe_schedule(config, prepared, folder),
         f"run folder: {prepared.output}{resumes}",
         "settings that are not defaults:",
         *(f"  {line}" for line in schema.format_config(replace(resolved, config=config), defaults=False)),
@@ -163,20 +164,27 @@ def _describe_recipe(config: RaftConfig, prompts: int) -> list[str]:
     step = training.batch_size * training.gradient_accumulation_steps
     steps = max(training.min_steps, math.ceil(raft.count_cycle_prompts(prompts) * training.epochs / step))
 
-    lines = [
-        f"recipe: {step} samples a step at a learning rate of {training.learning_rate:g} ({config.method}), dropout "
-        f"{config.lora.dropout:g}, temperature {config.generation.temperature_at(1, 1):g}, "
+    if raft.objective_name != "raft":
+        return [f"objective: {raft.objective_name}, on the samples of {step} prompts a step"]
+    return [
+        f"recipe: {step} samples a step ({config.method}), dropout {config.lora.dropout:g}, "
         f"{raft.keep_top_percent:.0%} of the distinct correct answers kept",
         f"optimizer steps per cycle: about {steps}, if one answer per prompt is kept on average",
     ]
-    if raft.objective_name != "raft":
-        lines = [f"objective: {raft.objective_name}, on the samples of {step} prompts a step"]
-    elif raft.refines:
-        lines.append(
-            f"after {recipe.FIRST_SAMPLES} samples, raft.refine lowers the default learning rate and raises the "
-            "default temperature"
-        )
-    return lines
+
+
+def _describe_schedule(config: RaftConfig, prepared: PreparedRun, folder: RunFolder) -> list[str]:
+    """Describe the rates and temperatures, as far as they are known without the cluster."""
+    from haloforge.engine.settings import serves_adapters
+    from haloforge.run.loop.update_planning import needs_whole_cycles
+
+    if config.raft.prompts_per_update == "auto":
+        takes_adapters = serves_adapters(config.method, prepared.start.base_dir, prepared.start.adapter_dir)
+        sync_restarts = config.placement.mode == "restart" or not takes_adapters
+        is_whole = needs_whole_cycles(config, len(prepared.training), sync_restarts)
+        size = prepared.make_curriculum(config, folder).inherited_update_size or ("all" if is_whole else "auto")
+        config = config.with_values({"raft.prompts_per_update": size})
+    return prepared.make_curriculum(config, folder).describe_schedule(bool(prepared.start.adapter_dir))
 
 
 def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[RaftConfig, PreparedRun, RunFolder]:

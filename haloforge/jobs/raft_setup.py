@@ -27,8 +27,6 @@ from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.changed_reward import store_identity
 from haloforge.run.loop.run import RaftRun
-from haloforge.run.loop.sources.curriculum import Curriculum, choose_curriculum
-from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import decide_update_size, keep_update_size
 from haloforge.run.reports.curves import Curves
 from haloforge.run.reports.overview import Overview, PinnedLine
@@ -68,7 +66,7 @@ async def set_up_run(
             "ray_address": cluster.address,
             "namespace": cluster.namespace,
         }
-        curriculum = make_curriculum(config, prepared, folder)
+        curriculum = prepared.make_curriculum(config, folder)
         num_cycles = curriculum.count_cycles(deadline)
         move_bar = stack.enter_context(show_progress_bar(cluster, num_cycles))
 
@@ -145,11 +143,6 @@ async def set_up_run(
         sheet.book_remainder("stop")
 
 
-def make_curriculum(config: RaftConfig, prepared: PreparedRun, folder: RunFolder) -> Curriculum:
-    tasks = TrainingTasks(prepared.training, config, folder)
-    return choose_curriculum(tasks, prepared.references, prepared.control_of)
-
-
 def _record_identity(
     folder: RunFolder, identity: dict[str, Any], config: RaftConfig, prepared: PreparedRun, nodes: dict[str, Any]
 ) -> None:
@@ -159,4 +152,5 @@ def _record_identity(
         folder.statistics["run"]["left_out"] = prepared.left_out
     folder.write_config(config.model_dump(mode="json"))
     folder.write_json("versions.json", {**collect_versions(), "nodes": nodes})
+    prepared.make_curriculum(config, folder).store_schedule()
     store_identity(folder, identity)

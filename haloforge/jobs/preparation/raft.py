@@ -38,6 +38,8 @@ from haloforge.model.project_form import apply_form, decide_form, set_form
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import Split, make_split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
+from haloforge.run.loop.sources.curriculum import Curriculum, choose_curriculum
+from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.objectives import find_objective
 from haloforge.run.reports.tracking import require_trackers
 from haloforge.run.verifier_settings import build_verifier_arguments, digest_own_reward, has_reward_changed
@@ -109,6 +111,9 @@ class PreparedRun:
         """A copy in which the training prompts and each held-out set are changed."""
         held_out = {name: change(group) for name, group in self.held_out.items()}
         return replace(self, tasks=change(self.tasks), held_out=held_out)
+
+    def make_curriculum(self, config: RaftConfig, folder: RunFolder) -> Curriculum:
+        return choose_curriculum(TrainingTasks(self.training, config, folder), self.references, self.control_of)
 
     def identity(self, config: RaftConfig) -> dict[str, Any]:
         """The settings, and digests of the prompts, the starting model and the user's own reward.

@@ -281,6 +281,7 @@ class Statistics(TypedDict):
     identity         its settings and digests
     name, base       the folder's name, and the base model's folder
     split, left_out  the tasks that are held out, and those that cannot be verified
+    schedule         its learning rates and temperature (haloforge.config.schedule)
     interval         the number of samples between two validations
     num_cycles       what the latest command trained up to; None: its deadline
     bare_references  whether references are trained on without a fence

@@ -7,10 +7,13 @@ folder for writing.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Protocol, cast
 
+from haloforge.config import RaftConfig, flatten
 from haloforge.config.former_keys import rename_former_keys
+from haloforge.config.schedule import read_schedule_settings, resolve_schedule
 from haloforge.core.files import RowFile, format_json_line, write_text
 from haloforge.run.folders.statistics import (
     Checkpoint,
@@ -45,6 +48,8 @@ def upgrade_statistics(folder: Folder) -> None:
     run = folder.statistics["run"]
     if "identity" in run:
         run["identity"] = rename_former_keys(run["identity"])
+        if "schedule" not in run:
+            run["schedule"] = _recover_schedule(run["identity"])
     if run.get("noise") is not None:
         run.setdefault("noise_context", None)
     if "checkpoints" not in folder.statistics:
@@ -68,6 +73,15 @@ def upgrade_files(folder: Folder) -> None:
     _rename_cycle_files(folder)
     if get_split(folder.statistics)["validation_set"]:
         _copy_validation_files(folder)
+
+
+def _recover_schedule(identity: dict[str, Any]) -> dict[str, Any]:
+    """Return the schedule of a run up to 0.5.0, in which only a value that differed from the default was the user's."""
+    settings = read_schedule_settings(identity)
+    default_config = RaftConfig(method=settings["method"])
+    defaults = flatten(default_config.model_dump(mode="json"))
+    changed = {key: value for key, value in settings.items() if value != defaults[key]}
+    return asdict(resolve_schedule(default_config.with_values(changed)))
 
 
 def _recover_selection(folder: Folder) -> None:

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from statistics import fmean
 
 from haloforge.config import recipe
-from haloforge.config.raft import GenerationBlock
+from haloforge.config.schedule import Schedule
 from haloforge.core.records import PAUSED, Sample, Task, VerifiedSample
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.answers.turns import shows_thought
@@ -103,22 +103,19 @@ class SamplingPolicy:
 
     Args:
         staleness: how many updates the sampling weights lag behind the trained ones. 0 is on-policy.
-        is_from_adapter: the run began from an adapter, whose knowledge the full learning rate would weaken.
         history: RAFT's updates in earlier cycles.
     """
 
     def __init__(
-        self, tasks: TrainingTasks, cycle: int, staleness: int, is_from_adapter: bool, history: list[UpdateEntry]
+        self, tasks: TrainingTasks, cycle: int, schedule: Schedule, staleness: int, history: list[UpdateEntry]
     ) -> None:
         config = tasks.config
         self._config = config
         self.cycle = cycle
         self.staleness = staleness
         self._number_in_stage = tasks.count_in_stage(cycle)
-        self._is_from_adapter = is_from_adapter
-        self._has_warm_start = tasks.folder.has_warm_start
-        self._has_advantages = tasks.objective.has_advantages
-        self._needs_whole_groups = self._has_advantages or tasks.are_scored
+        self._schedule = schedule
+        self._needs_whole_groups = tasks.objective.has_advantages or tasks.are_scored
         """Advantages and reward functions both compare a prompt's samples, so none of them may pause."""
 
         self._recent: list[UpdateEntry] = []
@@ -139,16 +136,15 @@ class SamplingPolicy:
         decisions = self._decisions[min(updates_seen, len(self._decisions) - 1)]
         scale = self._config.raft.exploration_scale if self._number_in_stage > 1 else None
         update = replace(update, exploration_scale=scale, stop=decisions.stop)
-        if decisions.is_refining and self._may_raise_temperature:
-            update = replace(update, temperature=recipe.REFINING_TEMPERATURE)
+        if decisions.is_refining:
+            update = replace(update, temperature=self._schedule.refining_temperature)
 
         can_continue_later = number + self.staleness < updates
         if can_continue_later:
             return replace(update, budget=decisions.budget)
 
         # A non-terminating answer would hold up the end of the cycle. A limit that the user set is respected.
-        is_default_limit = self._config.generation.max_new_tokens == GenerationBlock().max_new_tokens
-        if is_default_limit and decisions.budget and number > 1 + self.staleness:
+        if self._schedule.shortens_last_answers and decisions.budget and number > 1 + self.staleness:
             return replace(update, max_tokens=LAST_BUDGETS * decisions.budget)
         return update
 
@@ -159,24 +155,10 @@ class SamplingPolicy:
         if logs_changes:
             self._log_changes(*self._decisions[-2:])
 
-    def has_refining_rate(self) -> bool:
-        """Whether the next update trains at `training.refining_rate`."""
-        config = self._config
-        training = self._config.training
-        if self._has_warm_start or self._has_advantages:
-            return True
-
-        # A learning rate that the user chose stays, unless they also chose the refining rate.
-        may_lower = bool(training.refining_rate) or training.learning_rate == recipe.LEARNING_RATES[config.method]
-        has_learned = self._is_from_adapter or self._decisions[-1].is_refining
-        return has_learned and config.raft.refines and may_lower
-
     @property
-    def _may_raise_temperature(self) -> bool:
-        """Whether the temperature may be raised, which it never is if the user chose one."""
-        generation = self._config.generation
-        is_default = generation.temperature == recipe.TEMPERATURE and generation.temperature_start is None
-        return is_default and self._config.raft.refines
+    def is_refining(self) -> bool:
+        """Whether RAFT's first samples have been trained on."""
+        return self._decisions[-1].is_refining
 
     def _limit_budget(self, tokens: float) -> int | None:
         """Return the tokens after which an answer pauses, or None."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
@@ -37,6 +38,8 @@ from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.rollout.sampling import RolloutRunner, Verifier
 from haloforge.run.verifier_settings import load_trl_decoder
+
+log = logging.getLogger("haloforge")
 
 MEASUREMENT_MARGIN = 1.5
 """The time reserved for the final evaluations is this multiple of the latest ones' duration, because a single
@@ -148,6 +151,9 @@ class RaftRun:
         self.folder.statistics["run"]["num_cycles"] = self.num_cycles
         if self.training_tasks.are_scored:
             self.folder.statistics["run"]["criterion"] = REWARD
+        self.curriculum.store_schedule()
+        for line in self.curriculum.describe_schedule(is_from_adapter=bool(self.start_adapter)):
+            log.info(line)
         self.checkpoints.keep_delivered()
 
         # The page shows each task beside its answers.

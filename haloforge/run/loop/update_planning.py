@@ -127,8 +127,8 @@ def decide_update_size(
     if size == "auto" and inherited_size:
         size = inherited_size
     if size == "auto":
-        is_one_update = sync_restarts or config.raft.whole_cycle_setting or prompts <= DEFAULT_UPDATE_SIZE
-        size = "all" if is_one_update else _count_update_prompts(config, prompts, gpu_engines, overlaps)
+        is_whole = needs_whole_cycles(config, prompts, sync_restarts)
+        size = "all" if is_whole else _count_update_prompts(config, prompts, gpu_engines, overlaps)
 
     if size == "all" and was_auto:
         warn_of_no_effect(config, keys=ON_POLICY_KEYS, reason="here, where a cycle is one update")
@@ -136,6 +136,11 @@ def decide_update_size(
         reason = "with on-policy updates, which have training.warmup_steps"
         warn_of_no_effect(config, keys="training.warmup_ratio", reason=reason)
     return config.with_values({"raft.prompts_per_update": size})
+
+
+def needs_whole_cycles(config: RaftConfig, prompts: int, sync_restarts: bool) -> bool:
+    """Whether `raft.prompts_per_update: auto` means one update for each cycle."""
+    return sync_restarts or bool(config.raft.whole_cycle_setting) or prompts <= DEFAULT_UPDATE_SIZE
 
 
 def _count_update_prompts(config: RaftConfig, prompts: int, gpu_engines: int, overlaps: bool) -> int:

@@ -6,6 +6,7 @@ import logging
 
 import pytest
 
+from haloforge.config.raft import TrainingBlock
 from tests.support.fake_runs import Scaling, make_small, play, read_updates, results
 from tests.support.fakes import CutOff, prompt, write_adapter
 
@@ -54,7 +55,7 @@ def test_what_the_user_has_set_wins(tmp_path):
 @pytest.mark.parametrize(("refine", "later"), [(True, (1.0, 5e-5)), (False, (0.7, 2e-4))])
 def test_after_its_first_samples_a_run_goes_on_warmer_and_at_a_quarter_of_the_rate(tmp_path, refine, later):
     run = make(tmp_path, solve_half, refine=refine, num_cycles=2)
-    run.config.training.learning_rate = 2e-4
+    run.config.training = TrainingBlock()
     play(run)
 
     temperatures = {request.id: request.temperature for request in run.generator.requests}
@@ -67,18 +68,20 @@ def test_after_its_first_samples_a_run_goes_on_warmer_and_at_a_quarter_of_the_ra
     assert set(run.generator.from_alpha.values()) == {10}
 
 
-def test_a_temperature_and_a_rate_that_the_user_chose_stay(tmp_path):
+@pytest.mark.parametrize(("temperature", "rate"), [(0.5, 0.001), (0.7, 2e-4)], ids=["other values", "the defaults"])
+def test_a_temperature_and_a_rate_that_the_user_chose_stay(tmp_path, temperature, rate):
     run = make(tmp_path, solve_half, num_cycles=2)
-    run.config.generation.temperature = 0.5
+    run.config = run.config.with_values({"generation.temperature": temperature, "training.learning_rate": rate})
     play(run)
-    assert {request.temperature for request in run.generator.requests if request.for_training} == {0.5}
-    assert {rate for _, _, rate in run.trainer.updates} == {0.001}
+    assert {request.temperature for request in run.generator.requests if request.for_training} == {temperature}
+    assert {used for _, _, used in run.trainer.updates} == {rate}
 
 
 @pytest.mark.parametrize(("refine", "rate"), [(True, 5e-5), (False, 2e-4)])
 def test_a_run_from_an_adapter_begins_at_the_refining_rate(tmp_path, refine, rate):
     run = make_small(tmp_path / "next", num_cycles=1, refine=refine)
-    run.config.training.learning_rate, run.start_adapter = 2e-4, tmp_path / "cycle_0_start"
+    run.config.training = TrainingBlock()
+    run.start_adapter = tmp_path / "cycle_0_start"
     write_adapter(run.start_adapter, 0)
     play(run)
     assert run.folder.cycle(1)["learning_rate"] == rate

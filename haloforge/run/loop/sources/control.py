@@ -14,7 +14,7 @@ from haloforge.core.records import VerifiedSample
 from haloforge.run.folders.run import TRAINING_FILES, RunFolder
 from haloforge.run.folders.statistics import UpdateEntry
 from haloforge.run.loop.policy import SamplingPolicy
-from haloforge.run.loop.sources.model import ModelSource
+from haloforge.run.loop.sources.model import ModelSource, Rates
 from haloforge.run.loop.sources.references import References, ReferenceSource
 from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import CyclePlan, Update, read_update_size
@@ -51,9 +51,9 @@ class ControlSource(UniformSource):
 
     rolls_back = False  # its degradation is what a control measures
 
-    def __init__(self, tasks: TrainingTasks, policy: SamplingPolicy, real_run: RunFolder) -> None:
+    def __init__(self, tasks: TrainingTasks, policy: SamplingPolicy, rates: Rates, real_run: RunFolder) -> None:
         self._real = RealCycle(real_run, tasks, policy.cycle)
-        super().__init__(tasks, policy)
+        super().__init__(tasks, policy, rates)
 
     def _plan_cycle(self) -> CyclePlan:
         return self._real.copy_plan(super()._plan_cycle())

@@ -10,10 +10,13 @@ A control run copies these decisions from its real run, so that the two differ o
 from __future__ import annotations
 
 import logging
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from haloforge.config import select_identity
 from haloforge.config.deadline import Deadline
+from haloforge.config.schedule import Schedule, describe_schedule, read_schedule_settings, resolve_schedule
 from haloforge.core.errors import BadInput
 from haloforge.core.records import NO_CODE
 from haloforge.judge.answers.turns import shows_thought
@@ -23,7 +26,7 @@ from haloforge.run.loop.checkpoints import Checkpoints
 from haloforge.run.loop.policy import SamplingPolicy
 from haloforge.run.loop.sources.base import SampleSource
 from haloforge.run.loop.sources.control import ControlReferenceSource, ControlSource, UniformSource, have_same_start
-from haloforge.run.loop.sources.model import ModelSource
+from haloforge.run.loop.sources.model import ModelSource, Rates
 from haloforge.run.loop.sources.references import References, ReferenceSource
 from haloforge.run.loop.stopping import count_cycles, count_cycles_with_updates
 from haloforge.run.loop.training_tasks import TrainingTasks
@@ -79,6 +82,39 @@ class Curriculum:
         """Whether validation decides if the run keeps what it learns in this cycle."""
         return cycle in self._folder.reference_cycles
 
+    # ── learning rate and temperature ───────────────────────────────────────────────────────────────────────────
+
+    @property
+    def schedule(self) -> Schedule:
+        """The schedule that the run began with, or else the one that it would begin with."""
+        stored = self._folder.statistics["run"].get("schedule")
+        return Schedule(**stored) if stored else self._resolve_schedule()
+
+    def store_schedule(self) -> None:
+        """Put the schedule into the statistics. The caller saves them."""
+        self._folder.statistics["run"]["schedule"] = asdict(self.schedule)
+
+    def describe_schedule(self, is_from_adapter: bool) -> list[str]:
+        has_left_sft = self._folder.has_begun(self._folder.first_sampled_cycle)
+        may_use_sft = self._references is not None and not has_left_sft
+        return describe_schedule(self.schedule, self._config, may_use_sft, self._starts_refining(is_from_adapter))
+
+    def _resolve_schedule(self) -> Schedule:
+        return resolve_schedule(self._config)
+
+    def _starts_refining(self, is_from_adapter: bool) -> bool:
+        """Whether the model's own samples get the refining rate from the first step.
+
+        The full rate would weaken what SFT or an initial adapter has taught, and wrong answers would break the model.
+        """
+        protects_adapter = is_from_adapter and self.schedule.lowers_rate
+        return protects_adapter or self._folder.has_warm_start or self._tasks.objective.has_advantages
+
+    def _choose_rates(self, is_from_adapter: bool) -> Rates:
+        schedule = self.schedule
+        first = schedule.refining_rate if self._starts_refining(is_from_adapter) else schedule.learning_rate
+        return Rates(first, later=schedule.refining_rate if schedule.lowers_rate else first)
+
     # ── one cycle ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def begin_cycle(self, cycle: int, checkpoints: Checkpoints) -> None:
@@ -106,12 +142,13 @@ class Curriculum:
             return self._make_reference_source(cycle, self._get_references(cycle))
 
         history = self.leader.read_updates(self._folder.list_sampled_cycles(cycle))
-        return self._make_model_source(SamplingPolicy(self._tasks, cycle, int(overlaps), is_from_adapter, history))
+        policy = SamplingPolicy(self._tasks, cycle, self.schedule, int(overlaps), history)
+        return self._make_model_source(policy, self._choose_rates(is_from_adapter))
 
-    def _make_model_source(self, policy: SamplingPolicy) -> SampleSource:
+    def _make_model_source(self, policy: SamplingPolicy, rates: Rates) -> SampleSource:
         if self._config.raft.selection == "uniform":
-            return UniformSource(self._tasks, policy)
-        return ModelSource(self._tasks, policy)
+            return UniformSource(self._tasks, policy, rates)
+        return ModelSource(self._tasks, policy, rates)
 
     def _make_reference_source(self, cycle: int, references: References) -> SampleSource:
         return ReferenceSource(self._tasks, cycle, references)
@@ -202,8 +239,18 @@ class ControlCurriculum(Curriculum):
     def count_cycles(self, deadline: Deadline | None) -> int:
         return self._config.raft.num_cycles or max(1, count_cycles_with_updates(self.leader))
 
-    def _make_model_source(self, policy: SamplingPolicy) -> SampleSource:
-        return ControlSource(self._tasks, policy, self._read_real_run())
+    def _resolve_schedule(self) -> Schedule:
+        """Take the real run's schedule, unless the control was given other values."""
+        real_run = self.leader.statistics["run"]
+        if "schedule" not in real_run:
+            return super()._resolve_schedule()
+
+        ours = read_schedule_settings(select_identity(self._config))
+        theirs = read_schedule_settings(real_run.get("identity", {}))
+        return Schedule(**real_run["schedule"]) if ours == theirs else super()._resolve_schedule()
+
+    def _make_model_source(self, policy: SamplingPolicy, rates: Rates) -> SampleSource:
+        return ControlSource(self._tasks, policy, rates, self._read_real_run())
 
     def _make_reference_source(self, cycle: int, references: References) -> SampleSource:
         return ControlReferenceSource(self._tasks, cycle, references, self._read_real_run())

@@ -7,8 +7,9 @@ import logging
 from collections.abc import Sequence
 from dataclasses import replace
 from statistics import fmean
-from typing import Any
+from typing import Any, NamedTuple
 
+from haloforge.config.schedule import decay_rate
 from haloforge.core.records import Sample, SampleRequest, VerifiedSample
 from haloforge.run.eligibility import list_rewards
 from haloforge.run.folders.run import FORECAST_FILES
@@ -26,10 +27,19 @@ from haloforge.run.rollout.rows import RolloutRows
 log = logging.getLogger("haloforge")
 
 
+class Rates(NamedTuple):
+    """The learning rates for the model's own samples, before decay and rollbacks."""
+
+    first: float
+    later: float
+    """After RAFT's first samples."""
+
+
 class ModelSource(SampleSource):
     rolls_back = True
 
-    def __init__(self, tasks: TrainingTasks, policy: SamplingPolicy) -> None:
+    def __init__(self, tasks: TrainingTasks, policy: SamplingPolicy, rates: Rates) -> None:
+        self._rates = rates
         self._policy = policy
         self.staleness = policy.staleness
         self.stage_name = "learn" if tasks.config.raft.update_size else "generate & verify"
@@ -60,8 +70,8 @@ class ModelSource(SampleSource):
         return select_samples(verified, self.tasks.by_id, self.config.raft, update, self._selection_seed)
 
     def choose_learning_rate(self) -> float:
-        rate = self.config.compute_learning_rate(self.number_in_stage, self._policy.has_refining_rate())
-        return rate / 2 ** count_rollbacks(self.history)
+        rate = self._rates.later if self._policy.is_refining else self._rates.first
+        return decay_rate(rate, self.config.raft.lr_decay, self.number_in_stage) / 2 ** count_rollbacks(self.history)
 
     @property
     def history(self) -> Sequence[UpdateEntry]:

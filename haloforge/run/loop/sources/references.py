@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from haloforge.config import RaftBlock, recipe
+from haloforge.config.schedule import decay_rate
 from haloforge.core.records import Sample, Task, VerifiedSample
 from haloforge.run.folders.statistics import CycleEntry
 from haloforge.run.loop.sources.base import SampleSource
@@ -77,7 +78,7 @@ class ReferenceSource(SampleSource):
         return select_best(verified, self.tasks.by_id, RaftBlock(), self._selection_seed)
 
     def choose_learning_rate(self) -> float:
-        return self.config.compute_learning_rate(self.number_in_stage)
+        return decay_rate(self.config.training.learning_rate, self.config.raft.lr_decay, self.number_in_stage)
 
     def measure_cycle(self, verified: Sequence[VerifiedSample]) -> CycleEntry:
         """There are no rates, because references say nothing of the model."""

@@ -257,6 +257,7 @@ def build_engine_settings(start: StartPoint, plan: ClusterPlan) -> EngineSetting
         system_prompt=generation.system_prompt,
         stop=tuple(generation.stop),
         stop_repetition=generation.stop_repetition,
+        tempered_logprobs=find_objective(config.raft).has_advantages,
         template=config.model.template,
         images=plan.images,
         max_pixels=config.model.max_pixels,

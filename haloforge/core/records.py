@@ -504,6 +504,8 @@ class Sample:
     """The prompt without its few-shot context, which is what the sample is trained on. None: it had no such context."""
     logprobs: tuple[float | None, ...] | None = None
     """The sampler's log-probability of each token, if the request wanted them. None for one that was not sampled."""
+    logprobs_temperature: float = 1.0
+    """The temperature of the distribution that `logprobs` are from."""
 
     @property
     def is_cut_off(self) -> bool:
@@ -588,3 +590,7 @@ class TrainingExample:
     """The factor on this example's loss. Below 0, the model learns to make the completion less likely."""
     logprobs: tuple[float | None, ...] = ()
     """The sample's log-probabilities. With them, `weight` is an advantage (haloforge/trainer/loss.py)."""
+    temperature: float = 1.0
+    """The logits are divided by this in the loss, so that its log-probabilities are comparable with `logprobs`."""
+    task_id: str | None = None
+    """The task within whose samples the advantage was computed."""

@@ -71,6 +71,8 @@ def build_common_arguments(settings: EngineSettings) -> dict[str, Any]:
         "language_model_only": not settings.images,  # saves the memory of vision and audio encoders
     }
 
+    if settings.tempered_logprobs:
+        arguments["logprobs_mode"] = "processed_logprobs"
     if settings.images:
         arguments |= {
             "limit_mm_per_prompt": {"image": settings.images, "video": 0, "audio": 0},

@@ -186,6 +186,8 @@ class RequestCodec:
             sample = cut_sample(sample, form, self.tokenizer, self._list_end_ids(form))
         if request.wants_logprobs:
             sample = _add_logprobs(sample, completion, given=len(prefill_ids + encoded.begun_ids))
+            if self._settings.tempered_logprobs and request.temperature:
+                sample = replace(sample, logprobs_temperature=request.temperature)
         return sample
 
     def _pause(self, encoded: TokenRequest, token_ids: tuple[int, ...]) -> Sample:

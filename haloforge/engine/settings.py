@@ -101,6 +101,9 @@ class EngineSettings:
     stop: tuple[str, ...] = ()
     """Stop strings, which remain part of the answer."""
     stop_repetition: bool = False
+    tempered_logprobs: bool = False
+    """Whether a sample's log-probabilities are those that it was drawn with, after temperature and top-p. Otherwise
+    they are the model's own, as scores always are."""
     template: Mapping[str, Any] | None = None
     """The variables of the chat template (`ModelBlock.template`)."""
     scratch_dir: str | None = None

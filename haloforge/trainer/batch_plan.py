@@ -73,7 +73,7 @@ def plan_batches(
     samples_per_pass = _count_pass_samples(settings, steps, longest)
 
     has_advantages = any(example.logprobs for example in examples)
-    if has_advantages:  # advantages balance only within a prompt's group, so keep groups whole
+    if has_advantages:  # advantages balance only within a task's group, so keep groups whole
         order = order_whole_groups(examples, steps, plan.seed)
         tree_order = order
     else:

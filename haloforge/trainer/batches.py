@@ -13,8 +13,9 @@ from haloforge.trainer.prefix_tree import count_shared_tokens
 
 IGNORED_LABEL = -100
 Batch = dict[str, Any]
-"""A model's input tensors by name, and `labels`. Optional keys are `images` (a list of those of each row), `weights`
-and `sampled_logprobs` (of each token; see loss.py) and `tree` (True if the padded rows are to be merged into one)."""
+"""A model's input tensors by name, and `labels`. Optional keys are `images` (a list of those of each row), `weights`,
+`sampled_logprobs` and `temperatures` (of each token; see loss.py) and `tree` (True if the padded rows are to be merged
+into one)."""
 
 
 def join_tokens(example: TrainingExample) -> tuple[int, ...]:
@@ -52,6 +53,9 @@ def collate(examples: Sequence[TrainingExample], pad_id: int, packed: bool) -> B
         batch["weights"] = lay_out(weights, padding=0.0)
     if has_logprobs:
         batch["sampled_logprobs"] = lay_out([_align_logprobs(example) for example in examples], padding=math.nan)
+    if any(example.temperature != 1 for example in examples):
+        temperatures = [[float(example.temperature)] * len(join_tokens(example)) for example in examples]
+        batch["temperatures"] = lay_out(temperatures, padding=1.0)
 
     completion_tokens = sum(len(example.token_ids) for example in examples)
     label_count = int((batch["labels"] != IGNORED_LABEL).sum())

@@ -189,6 +189,17 @@ def _list_groups(examples: Sequence[TrainingExample]) -> dict[tuple[int, ...], l
     return groups
 
 
+def _list_task_groups(examples: Sequence[TrainingExample]) -> list[list[int]]:
+    """Group the examples' indices by task. Tasks may have equal prompt tokens, as with one question about many images.
+
+    Replayed rows have no task, and are grouped by their prompts.
+    """
+    groups: dict[str | tuple[int, ...], list[int]] = {}
+    for index, example in enumerate(examples):
+        groups.setdefault(example.task_id or tuple(example.prompt_token_ids), []).append(index)
+    return list(groups.values())
+
+
 def group_by_prompt(examples: Sequence[TrainingExample]) -> list[list[int]] | None:
     """Group the examples' indices by prompt, or return None if sharing the prompts would save too few tokens."""
     groups = _list_groups(examples)
@@ -198,17 +209,17 @@ def group_by_prompt(examples: Sequence[TrainingExample]) -> list[list[int]] | No
 
 
 def fit_groups(examples: Sequence[TrainingExample], plan: UpdatePlan) -> UpdatePlan:
-    """Make `batch_size` count prompts if the examples have advantages, which balance only within a prompt's group."""
+    """Make `batch_size` count tasks if the examples have advantages, which balance only within a task's group."""
     if not any(example.logprobs for example in examples):
         return plan
-    largest = max(map(len, _list_groups(examples).values()))
+    largest = max(map(len, _list_task_groups(examples)))
     return replace(plan, batch_size=plan.batch_size * largest, min_steps=0)
 
 
 def order_whole_groups(examples: Sequence[TrainingExample], steps: StepPlan, seed: int) -> list[list[int]]:
-    """Return micro-batches that keep all samples of a prompt together."""
+    """Return micro-batches that keep all samples of a task together."""
     rng = random.Random(seed)
-    groups = list(_list_groups(examples).values())
+    groups = _list_task_groups(examples)
     batch_count = ceil(len(examples) / steps.batch_size)
 
     order = []

@@ -27,6 +27,8 @@ class Predictions:
     """The token ids (P,) to predict."""
     by_label: torch.Tensor | None = None
     """For each label (K,), in row order, the index of its prediction. None means one prediction per label."""
+    temperatures: torch.Tensor | None = None
+    """What the loss divides each prediction's logits by (P,). None means 1."""
 
 
 def plan_predictions(model: Any, batch: Batch, image_encoder: ImageEncoder | None = None) -> Predictions:
@@ -34,30 +36,37 @@ def plan_predictions(model: Any, batch: Batch, image_encoder: ImageEncoder | Non
     labels = batch["labels"][:, 1:]  # (B, T - 1): the output at each token predicts the next
     places = (labels != IGNORED_LABEL).nonzero(as_tuple=True)
     targets = labels[places]  # (K,)
+    temperatures = batch["temperatures"][:, 1:][places] if "temperatures" in batch else None  # (K,)
 
     if batch.get("tree") and len(labels) > 1:
         # Nothing is predicted at a sample's last token, so it needs no node.
         tree = PrefixTree(batch["input_ids"], [length - 1 for length in list_lengths(batch)])
-        return _merge_equal(tree.build_inputs(), tree.nodes[places], targets)
+        return _merge_equal(tree.build_inputs(), tree.nodes[places], targets, temperatures)
 
     inputs: dict[str, Any] = {name: batch[name] for name in ("input_ids", "position_ids") if name in batch}
     if "images" in batch:
         assert image_encoder is not None, "the trainer was not told that samples have images"
         inputs |= image_encoder.tensors(unwrap_adapter(model), batch["images"], batch["input_ids"])
-    return Predictions(inputs, places, targets)
+    return Predictions(inputs, places, targets, temperatures=temperatures)
 
 
-def _merge_equal(inputs: dict[str, Any], nodes: Any, targets: Any) -> Predictions:
-    """Merge the labels that have the same node and token into one prediction."""
+def _merge_equal(inputs: dict[str, Any], nodes: Any, targets: Any, temperatures: Any) -> Predictions:
+    """Merge the labels that have the same node, token and temperature into one prediction."""
     import torch
 
-    # Each pair of node and token is written as one number, so that `unique` finds the equal ones.
-    radix = int(targets.max()) + 1
-    pairs, by_label = torch.unique(nodes * radix + targets, return_inverse=True)  # (P,), (K,)
+    # Each label's node, token and temperature are written as one number, so that `unique` finds the equal ones.
+    keys = nodes * (int(targets.max()) + 1) + targets  # (K,)
+    if temperatures is not None:
+        distinct, ranks = torch.unique(temperatures, return_inverse=True)
+        keys = keys * len(distinct) + ranks
+    distinct_keys, by_label = torch.unique(keys, return_inverse=True)  # (P,), (K,)
 
-    rows = torch.zeros_like(pairs)  # a tree is a single row
-    columns = pairs // radix
-    return Predictions(inputs, places=(rows, columns), targets=pairs % radix, by_label=by_label)
+    def merge(values: Any) -> Any:
+        return values.new_empty(len(distinct_keys)).scatter_(0, by_label, values)  # (K,) to (P,)
+
+    rows = torch.zeros_like(distinct_keys)  # a tree is a single row
+    merged_temperatures = None if temperatures is None else merge(temperatures)
+    return Predictions(inputs, (rows, merge(nodes)), merge(targets), by_label, merged_temperatures)
 
 
 def compute_logits(model: Any, predictions: Predictions, part: slice = slice(None)) -> torch.Tensor:

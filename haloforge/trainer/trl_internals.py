@@ -141,11 +141,13 @@ class LeanTrainer(SFTTrainer):
         In the shapes, K counts the pass's labels, P the predictions that they need, and V the vocabulary.
         """
         predictions = plan_predictions(model, inputs, self.image_encoder)
-        uses_tiles = "images" not in inputs and (self.always_tiles or self._has_many_logits(predictions))
-        if uses_tiles:
+        can_tile = "images" not in inputs and (predictions.temperatures is None or _has_linear_head(model))
+        if can_tile and (self.always_tiles or self._has_many_logits(predictions)):
             logprobs = _compute_tiled_logprobs(model, predictions)  # (P,)
         else:
             logits = compute_logits(model, predictions)  # (P, V)
+            if predictions.temperatures is not None:
+                logits = logits / predictions.temperatures[:, None]
             logprobs = -torch.nn.functional.cross_entropy(logits, predictions.targets, reduction="none")  # (P,)
         if predictions.by_label is not None:
             logprobs = logprobs[predictions.by_label]  # (K,)
@@ -167,12 +169,21 @@ class LeanTrainer(SFTTrainer):
         return loss
 
 
+def _has_linear_head(model: Any) -> bool:
+    """Whether scaling the last hidden state scales the logits alike. A bias or a soft cap prevents that."""
+    base = unwrap_adapter(model)
+    has_cap = getattr(base.config.get_text_config(), "final_logit_softcapping", None)
+    return not has_cap and getattr(base.get_output_embeddings(), "bias", None) is None
+
+
 def _compute_tiled_logprobs(model: Any, predictions: Predictions) -> Any:
     """Return the targets' log-probabilities (P,) from TRL's fused output head, which never holds all logits."""
 
     def keep_predicting_positions(_module: Any, _args: Any, output: Any) -> None:
-        hidden = output.last_hidden_state  # (rows, tokens, hidden)
-        output.last_hidden_state = hidden[predictions.places][None]  # (1, P, hidden)
+        hidden = output.last_hidden_state[predictions.places]  # (P, hidden)
+        if predictions.temperatures is not None:  # TRL's head has only one temperature for all positions
+            hidden = (hidden / predictions.temperatures[:, None]).to(hidden.dtype)
+        output.last_hidden_state = hidden[None]  # (1, P, hidden)
 
     with unwrap_adapter(model).base_model.register_forward_hook(keep_predicting_positions):
         output = model(**predictions.inputs, shift_labels=predictions.targets[None], fused_lm_head=True)

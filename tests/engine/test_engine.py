@@ -53,16 +53,15 @@ class Rig:
         return self.all([self.engine.sample(r) for r in requests])
 
 
-def start(folder, architecture, workers=1, **adapter):
+def start(folder, architecture, workers=1, tempered_logprobs=False, **adapter):
     import psutil
 
     model = build_model(folder / "model", architecture, chat=architecture == "qwen2")
     one = build_adapter(model, folder / "one", seed=1, **adapter)
     two = build_adapter(model, folder / "two", seed=2, **adapter)
     mine = {c.pid for c in psutil.Process().children(recursive=True)}
-    engine = VllmEngine(
-        EngineSettings(str(model), dtype="float32", max_model_len=192, max_num_seqs=24, workers=workers)
-    )
+    settings = EngineSettings(str(model), dtype="float32", max_model_len=192, max_num_seqs=24, workers=workers)
+    engine = VllmEngine(replace(settings, tempered_logprobs=tempered_logprobs))
     runner = asyncio.Runner()
     runner.run(engine.start())
     # Python's own resource tracker belongs to this process and ends with it.
@@ -265,6 +264,29 @@ def test_a_sample_carries_the_log_probabilities_that_scoring_gives_its_tokens(qw
     samples = qwen.samples(asked)
     for sample, scores in zip(samples, qwen.run(qwen.engine.score(examples(samples))), strict=True):
         assert sample.logprobs == (None, *(pytest.approx(score, abs=1e-3) for score in scores[1:]))
+
+
+@pytest.mark.long
+def test_tempered_log_probabilities_are_those_of_the_sampling_temperature_and_scores_stay_plain(tmp_path):
+    import torch
+    from transformers import AutoModelForCausalLM
+
+    rig = start(tmp_path, "qwen2", tempered_logprobs=True)
+    try:
+        samples = rig.samples([replace(request, wants_logprobs=True) for request in requests(2, 0.7)])
+        scores = rig.run(rig.engine.score(examples(samples)))
+    finally:
+        rig.run(rig.engine.close())
+        rig.runner.close()
+
+    model = AutoModelForCausalLM.from_pretrained(rig.model)
+    for sample, sample_scores in zip(samples, scores, strict=True):
+        logits = model(torch.tensor([sample.prompt_token_ids + sample.token_ids])).logits
+        logits = logits[0, len(sample.prompt_token_ids) - 1 : -1]
+        sampled = (range(len(sample.token_ids)), sample.token_ids)
+        assert sample.logprobs_temperature == 0.7
+        assert sample.logprobs == pytest.approx((logits / 0.7).log_softmax(-1)[sampled].tolist(), abs=1e-3)
+        assert sample_scores == pytest.approx(logits.log_softmax(-1)[sampled].tolist(), abs=1e-3)
 
 
 def test_a_text_to_stop_at_changes_nothing_in_an_answer_without_it(qwen, monkeypatch):

@@ -13,7 +13,7 @@ from haloforge.actors.group import build_engine_settings
 from haloforge.actors.planning import ClusterPlan
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
-from haloforge.engine.launch import set_environment
+from haloforge.engine.launch import build_common_arguments, set_environment
 from haloforge.hardware import formats
 from haloforge.hardware.budgets import GpuPlan
 from haloforge.hardware.formats import Device, apply_device_formats
@@ -172,3 +172,13 @@ def test_debug_shows_the_engines_own_log(tmp_path, monkeypatch):
     monkeypatch.setenv("VLLM_LOGGING_LEVEL", "INFO")  # as hardware.env sets it
     with set_environment("scratch", settings):
         assert os.environ["VLLM_LOGGING_LEVEL"] == "INFO"
+
+
+@pytest.mark.parametrize(("objective", "mode"), [("raft", None), ("grpo", "processed_logprobs")])
+def test_only_an_objective_with_advantages_gets_tempered_log_probabilities(tmp_path, objective, mode):
+    node = Node("id", "10.0.0.1", "here", 2, 2)
+    blocks = {"raft": {"objective": objective}, "lora": {"target_modules": ["q_proj"]}}
+    config = apply_device_formats(RaftConfig.model_validate(blocks), PLAIN_CPU, PLAIN_CPU)
+    plan = ClusterPlan(config, node, node, (node,), CpuPlan(1, (0,), 1), GpuPlan("cpu"), 64, 0, {}, (None,))
+    settings = build_engine_settings(StartPoint(str(tmp_path)), plan)
+    assert build_common_arguments(settings).get("logprobs_mode") == mode

@@ -135,6 +135,13 @@ def test_samples_with_advantages_train_in_the_step_of_their_prompt():
     assert sum(len({rows[index].prompt_token_ids for index in batch}) for batch in batches) == len(sizes)
 
 
+def test_tasks_with_one_question_about_different_images_are_groups_of_their_own():
+    rows = [TrainingExample("", (7,), (1,), logprobs=(-1.0,), task_id=f"image {n // 4}") for n in range(128)]
+    steps = plan_steps(len(rows), fit_groups(rows, WHOLE))
+    batches = order_whole_groups(rows, steps, seed=1)
+    assert [len({rows[index].task_id for index in batch}) for batch in batches] == [4] * 8
+
+
 def test_previous_is_what_the_cycle_began_with(base, tmp_path):
     trainer, rows = ModelTrainer(settings(base)), examples(4)
     untrained = flat(trainer.score(rows))

@@ -264,6 +264,8 @@ def make_sample_row(sample: Sample, prompt_text: str) -> dict[str, Any]:
     for name in ("seen", "bare_prompt_token_ids", "logprobs"):
         if row[name] is None:
             del row[name]
+    if sample.logprobs is None:
+        del row["logprobs_temperature"]
     return {"id": row.pop("id"), "prompt": prompt_text, **row}
 
 

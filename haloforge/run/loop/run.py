@@ -117,6 +117,7 @@ class RaftRun:
             self.monitor,
             self.start_adapter,
             self.restarts_engine,
+            tempered_logprobs=self.training_tasks.objective.has_advantages,
         )
 
     @cached_property

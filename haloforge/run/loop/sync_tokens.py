@@ -86,8 +86,11 @@ async def make_start_tokens(generator: Generator, tasks: Mapping[str, Task], is_
     return [await _render(generator, task, RELIABLE_TOKENS // START_PROMPTS) for task in shortest]
 
 
-async def decode_and_score(engine: Generator) -> list[DecodedToken]:
-    """Sample a few tokens under the served adapter, and score them with and without it."""
+async def decode_and_score(engine: Generator, tempered_logprobs: bool) -> list[DecodedToken]:
+    """Sample a few tokens under the served adapter, and score them with and without it.
+
+    An engine with `tempered_logprobs` samples at temperature 1, because only there do they equal its scores.
+    """
     requests = [
         SampleRequest(
             id=f"check/{number}",
@@ -95,7 +98,7 @@ async def decode_and_score(engine: Generator) -> list[DecodedToken]:
             cycle=0,
             index=number,
             seed=number,
-            temperature=DECODING_TEMPERATURE,
+            temperature=1.0 if tempered_logprobs else DECODING_TEMPERATURE,
             max_new_tokens=DECODED_TOKENS,
             form=Form(continues=True),  # a chat template and a system prompt would be most of the cost
             wants_logprobs=True,

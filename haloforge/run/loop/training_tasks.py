@@ -115,4 +115,13 @@ def parse_prompt_id(sample_id: str) -> str:
 def make_training_example(sample: Sample, weight: float = 1.0) -> TrainingExample:
     """The sample's tokens after its prompt. The few-shot context is left out, so the model learns to do without it."""
     prompt_ids = sample.bare_prompt_token_ids or sample.prompt_token_ids
-    return TrainingExample(sample.id, prompt_ids, sample.token_ids, sample.seen, weight, sample.logprobs or ())
+    return TrainingExample(
+        sample.id,
+        prompt_ids,
+        sample.token_ids,
+        sample.seen,
+        weight,
+        logprobs=sample.logprobs or (),
+        temperature=sample.logprobs_temperature,
+        task_id=sample.prompt_id,
+    )

@@ -88,6 +88,8 @@ class WeightSync:
     start_adapter: Path | None
     restarts_engine: bool = False
     """The generator ends its engine for the trainer's turn, and starts a new one afterwards."""
+    tempered_logprobs: bool = False
+    """As in the engines' settings."""
     _served: _Served = field(default_factory=_Served)
     _in_use: asyncio.Lock = field(default_factory=asyncio.Lock)
     _keeps_gpu: bool = False
@@ -263,7 +265,9 @@ class WeightSync:
         """Check each engine's decoding, and add the largest difference to the record. A merged model needs none."""
         if isinstance(served, MergedModel):
             return result
-        tokens_by_engine = await asyncio.gather(*map(decode_and_score, self.engines))
+        tokens_by_engine = await asyncio.gather(
+            *(decode_and_score(engine, self.tempered_logprobs) for engine in self.engines)
+        )
         return result | {"decoding": max(check_decoding(served.adapter, tokens) for tokens in tokens_by_engine)}
 
     def _record_check(self, cycle: int, result: dict[str, Any], load_start: float, load_end: float) -> None:

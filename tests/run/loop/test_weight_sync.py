@@ -39,6 +39,17 @@ def test_an_engine_that_decodes_without_its_adapter_stops_the_run(tmp_path, from
     assert sum("/eval/" not in request.id for request in run.generator.requests) == samples
 
 
+def test_with_advantages_decoding_is_checked_where_tempered_log_probabilities_equal_scores(tmp_path):
+    class Tempered(FakeGenerator):
+        async def sample(self, request):
+            sample = await super().sample(request)
+            tempered = sample.logprobs and tuple(logprob * request.temperature**3 for logprob in sample.logprobs)
+            return replace(sample, logprobs=tempered)
+
+    statistics = play(make_run(tmp_path, Tempered(), num_cycles=1, objective="grpo"))
+    assert statistics["cycles"][1]["swap"]["proof"]["decoding"] == pytest.approx(0, abs=0.01)
+
+
 def test_a_cycle_whose_last_update_keeps_nothing_is_checked_with_its_own_scores(tmp_path):
     asked = itertools.count()
     generator = Following(lambda request, _: "good" if next(asked) < 40 + 32 and request.index else "bad")

@@ -1,4 +1,4 @@
-"""What the job makes of a run folder whose reward has been edited."""
+"""What the job says before anything starts: of an edited reward, and of its learning rates."""
 
 import json
 
@@ -56,3 +56,24 @@ def test_an_edited_reward_is_announced_and_tried_before_anything_starts(tmp_path
             raft.dry_run(resolve("1 / 0"))
     raft.dry_run(resolve("-2 * len(text)"))
     assert "the reward has changed" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("tasks", "typed", "rates"),
+    [
+        (40, {}, "raft: 0.0002 (training.learning_rate), and after 640 samples 5e-05 (training.refining_rate)"),
+        (8, {}, "raft: 0.0002 (training.learning_rate)"),  # each cycle is one update
+        (40, {"raft.objective": "rloo"}, "rloo: 5e-05 (training.refining_rate)"),
+    ],
+)
+def test_a_dry_run_prints_the_rates_that_the_run_would_use(tmp_path, capsys, tasks, typed, rates):
+    rows = [{"prompt": f"Print {n}", "language": "python", "tests": [{"output": f"{n}\n"}]} for n in range(tasks)]
+    (tmp_path / "tasks.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    values = {
+        "model.name": str(build_model(tmp_path / "model")),
+        "prompts": str(tmp_path / "tasks.jsonl"),
+        "output_dir": str(tmp_path / "run"),
+        "evaluation.holdout": 0,
+    }
+    raft.dry_run(raft.resolve_config(None, values | typed))
+    assert f"learning rate of {rates}" in capsys.readouterr().out.splitlines()

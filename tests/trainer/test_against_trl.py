@@ -148,3 +148,17 @@ def test_a_prefix_tree_merges_equal_tokens_only_if_they_have_one_temperature():
     predictions = plan_predictions(None, collate(examples, pad_id=0, packed=False) | {"tree": True})
     assert len(predictions.targets) == 2
     assert predictions.temperatures[predictions.by_label].tolist() == [0.5, 1.0, 0.5]
+
+
+def test_the_temperature_divides_logits_after_their_soft_cap_also_where_tiles_are_wanted(tmp_path):
+    base = build_model(tmp_path / "base", "gemma2", spread=0.2, head_dim=32, final_logit_softcapping=1.0)
+    adapter = build_adapter(base, tmp_path / "adapter")
+    examples = [TrainingExample("", (5, 6), (7, 8, 9), temperature=0.5)]
+
+    def compute_gradient(tiles):
+        trainer = ModelTrainer(TrainerSettings(str(base), dtype="float32", threads=1))
+        trainer.start_adapter(adapter)
+        plan = UpdatePlan(1e-9, min_steps=1, max_grad_norm=0, always_tiles=tiles)
+        return record_first_gradient(lambda: trainer.update(examples, plan, tmp_path / f"tiles-{tiles}"))
+
+    assert torch.allclose(compute_gradient(tiles=True), compute_gradient(tiles=False), atol=1e-5)

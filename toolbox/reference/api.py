@@ -52,6 +52,7 @@ OF_EXAMPLES = {
     "haloforge.judge": ("sandbox",),
     "haloforge.judge.judge": ("Judge",),
     "haloforge.judge.languages.record": ("KnownLanguage", "KnownTool"),
+    "haloforge.judge.languages.gnu.frameworks.record": ("Framework",),
     "haloforge.judge.verifiers.builds": ("Build", "Language"),
     "haloforge.run.folders.run": ("RunFolder",),
     "haloforge.trainer.sft": ("run_sft",),

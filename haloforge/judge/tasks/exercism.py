@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -64,8 +65,10 @@ def read_exercise(folder: Path) -> dict[str, Any]:
     prompt = "\n\n".join(path.read_text(encoding="utf-8").strip() for path in documents if path.is_file())
     if language in _TRACK_FLAGS:
         language = _find_language(test_files[0]) or language  # a header's suffix does not tell C from C++
-        prompt += _ask_for_files({name: files.get(name, "") for name in code_files}, language)
-        checks = _read_c_checks(files, test_files, sources[0], language)
+        flags = _choose_flags(files, language)
+        prompt += _ask_for_files({name: files.get(name, "") for name in code_files}, language, flags)
+        checks = _read_c_checks(files, test_files, sources[0])
+        checks["cflags"] = f"{flags} {_TEST_FLAGS[language]}"
         checks["reference"] = _read_c_example([folder / name for name in example_files], sources[0])
     else:
         stub = files.pop(sources[0], "")
@@ -97,18 +100,24 @@ def _read_files(folder: Path) -> dict[str, str]:
     return files
 
 
-def _ask_for_files(stubs: dict[str, str], language: str) -> str:
+def _choose_flags(files: dict[str, str], language: str) -> str:
+    """Return the track's flags, without the warnings that this exercise's build script switches off."""
+    script = files.get("CMakeLists.txt") or files.get("makefile") or ""
+    return " ".join([_TRACK_FLAGS[language], *dict.fromkeys(re.findall(r"-Wno-[\w=-]+", script))])
+
+
+def _ask_for_files(stubs: dict[str, str], language: str, flags: str) -> str:
     """Return the end of a C or C++ prompt: the files to write, the header first."""
     names = sorted(stubs, key=is_source)
     text = f"\n\nWrite the whole of {' and '.join(f'`{name}`' for name in names)}, each in a code block of its own. "
-    text += f"They are compiled with `{_TRACK_FLAGS[language]}`."
+    text += f"They are compiled with `{flags}`."
     for name in names:
         if stubs[name].strip():
             text += f"\n\n`{name}` begins as:\n\n```{language}\n{stubs[name].rstrip()}\n```"
     return text
 
 
-def _read_c_checks(files: dict[str, str], test_files: list[str], source: str, language: str) -> dict[str, Any]:
+def _read_c_checks(files: dict[str, str], test_files: list[str], source: str) -> dict[str, Any]:
     """Return the fields with a C or C++ exercise's tests, the headers that they include, and their framework."""
     included = {
         name: text
@@ -119,7 +128,6 @@ def _read_c_checks(files: dict[str, str], test_files: list[str], source: str, la
         "tests_kind": "append_main",
         "tests": "\n".join(files[name] for name in test_files),
         "files": included,
-        "cflags": f"{_TRACK_FLAGS[language]} {_TEST_FLAGS[language]}",
     }
 
 

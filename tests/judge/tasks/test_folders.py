@@ -32,11 +32,11 @@ EXERCISE = {
         {"files": {"solution": ["leap.c", "leap.h"], "test": ["test_leap.c"], "example": [".meta/e.c", ".meta/e.h"]}}
     ),
     ".meta/e.h": "int leap(int year);\n",
-    ".meta/e.c": '#include "leap.h"\nint leap(int year) { return year % 4 == 0; }\n',
+    ".meta/e.c": '#include "leap.h"\nint leap(int year) { int unused; return year % 4 == 0; }\n',
     ".docs/instructions.md": "# Leap\n",
     "leap.h": "#ifndef LEAP_H\n#define LEAP_H\nint leap(int year);\n#endif\n",
     "leap.c": '#include "leap.h"\n',
-    "makefile": "test:\n\ttouch built\n",
+    "makefile": "CFLAGS += -Wno-unused-variable\ntest:\n\ttouch built\n",
     "test_leap.c": '#include <assert.h>\n#include "leap.h"\nint main(void) {\n    assert(!leap(2015));\n'
     "#if defined(EXERCISM_RUN_ALL_TESTS)\n    assert(leap(1996));\n#endif\n}\n",
 }

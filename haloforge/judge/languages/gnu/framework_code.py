@@ -31,11 +31,13 @@ static void report(const char *event, const char *test) {
 
 
 def find_framework(tests: str) -> Framework | None:
-    """Return the framework whose header the tests include."""
-    names = [include.name for include in list_includes(tests)]
-    for framework in FRAMEWORKS:
-        if any(re.fullmatch(framework.header, name) for name in names):
-            return framework
+    """Return the framework whose header the tests include. Of alternatives in an `#if`, the task's own copy wins."""
+    includes = list_includes(tests)
+    preferred = [include for include in includes if include.is_quoted or not include.is_conditional]
+    for candidates in (preferred, includes):
+        for framework in FRAMEWORKS:
+            if any(re.fullmatch(framework.header, include.name) for include in candidates):
+                return framework
     return None
 
 
@@ -45,7 +47,9 @@ def is_frameworks_header(include: Include) -> bool:
 
 def remove_framework(tests: str, framework: Framework) -> str:
     """Return the tests without the framework's includes and settings, which `write_framework_code` moves to the top."""
-    spans = [(include.start, include.end) for include in _list_headers(tests, framework)]
+    alternatives = [include for include in list_includes(tests) if include.is_conditional]
+    includes = {*_list_headers(tests, framework), *filter(is_frameworks_header, alternatives)}
+    spans = [(include.start, include.end) for include in includes]
     spans += [setting.span() for setting in _list_settings(tests, framework)]
     return replace_spans(tests, [(start, end, "") for start, end in sorted(spans)])
 

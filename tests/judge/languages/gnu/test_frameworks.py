@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from haloforge.core.errors import BadInput
+from haloforge.judge.languages.gnu.framework_code import find_framework, remove_framework
 from haloforge.judge.languages.gnu.precompiled import PrecompiledHeaders
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers import get_verifier
@@ -66,6 +67,12 @@ def test_a_crash_names_its_test(auto):
 def test_the_count_is_the_frameworks_own(auto, framework, more_tests, total):
     result = auto.verify(RIGHT, make_task(framework, more_tests=more_tests))
     assert (result.status, result.total) == ("passed", total), (result.details, result.error)
+
+
+def test_of_two_frameworks_in_an_if_the_tasks_own_is_taken():
+    tests = '#ifdef SYSTEM\n#include <catch2/catch.hpp>\n#else\n#include "test/catch_amalgamated.hpp"\n#endif\n'
+    framework = find_framework(tests)
+    assert (framework.name, "include" in remove_framework(tests, framework)) == ("Catch2 3", False)
 
 
 def test_a_framework_is_compiled_once_for_all_verifiers_and_tasks(auto, monkeypatch):

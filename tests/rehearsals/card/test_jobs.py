@@ -29,7 +29,7 @@ def submit(machine, *options):
 )
 def test_a_job_trains_a_cycle(machine, tiny_run, placement, objective):
     machine.cards = 2 if placement == "split" else 1
-    options = (f"--set=placement={placement}", f"--objective={objective}")
+    options = (f"--set=placement={placement}", f"--objective={objective}", "--temperature=0.9")
     output = submit(machine, "--config=run.yaml", "--cycles=1", "--output=run", *options)
 
     assert "using the running cluster" in output

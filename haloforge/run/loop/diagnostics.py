@@ -57,7 +57,7 @@ def warn_of_empty_updates(cycle: int, config: RaftConfig, done: Sequence[UpdateE
         count(len(done), "prompts"),
         EMPTY_UPDATES,
         skip_reasons.join_skip_reasons({"left_out": dict(left_out)}, config.model_dump()),
-        skip_reasons.suggest_changes(None),
+        skip_reasons.suggest_changes(left_out, None),
     )
 
 

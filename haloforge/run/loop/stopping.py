@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import logging
+from collections import Counter
 from collections.abc import Callable, Iterator
 from statistics import median_low
 
@@ -155,7 +156,8 @@ def stop_if_nothing_kept(folder: RunFolder, config: RaftConfig) -> None:
 
     best = folder.statistics["best_cycle"]
     model_status = "the model was not changed" if best is None else f"final_model is the model {folder.best.moment}"
-    advice = skip_reasons.suggest_changes(None if best is None else folder.path / "final_model")
+    left_out = sum((Counter(entry.get("left_out", {})) for entry in last_two_cycles), Counter[str]())
+    advice = skip_reasons.suggest_changes(left_out, None if best is None else folder.path / "final_model")
     raise RunStopped(
         f"nothing was kept in cycles {cycle - 1} and {cycle}; {model_status}\nTheir samples:{reasons}\n{advice}"
     )

@@ -84,17 +84,21 @@ def read_unfinished(update: UpdateEntry) -> Counter[str]:
     return Counter({reason: count for reason, count in counts.items() if reason in (*AT_TOKEN_LIMIT, REPETITIVE)})
 
 
-def suggest_changes(final_model: Path | None) -> str:
+def suggest_changes(left_out: Counter[str], final_model: Path | None) -> str:
     """Advise on cycles that had nothing to train on. `final_model` is None if no earlier cycle has trained either."""
     again = (
         "type the command again with --fresh, which moves this run aside"
         if final_model is None
         else f"start a run with --checkpoint {shlex.quote(str(final_model))} and another --output"
     )
-    return (
-        "Change what these lines name, or try easier prompts, more samples per prompt (--samples), or reference "
-        f"solutions for SFT (a row's `reference`, or `haloforge data answer`); then {again}"
+    remedy = (
+        "try easier prompts, more samples per prompt (--samples), or reference solutions for SFT (a row's `reference`, "
+        "or `haloforge data answer`)"
     )
+    ties = left_out[NOT_ABOVE_MEAN] + left_out[ALL_ALIKE]
+    if ties > left_out.total() / 2:  # equal rewards may as well be the best as the worst
+        remedy = f"add harder prompts if the samples all earn the highest reward; if not, {remedy}"
+    return f"Change what these lines name, or {remedy}; then {again}"
 
 
 def format_skip_reasons(entries: Iterable[CycleEntry], settings: Mapping[str, Any]) -> list[str]:

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from haloforge.core.errors import RunStopped
 from haloforge.page.watched import watch_runs
 from haloforge.run.loop.collapse import find_collapse
 from haloforge.run.reports.overview import format_rates
@@ -76,3 +77,8 @@ def test_a_collapse_is_seen_in_rewards_below_zero_and_their_noise_is_none():
     healthy = [-10.0, -14.0] * 16
     assert find_collapse([healthy, healthy, healthy]) is None
     assert find_collapse([healthy, healthy, [-30.0, -34.0] * 16]).after == -32
+
+
+def test_a_run_whose_samples_all_earn_the_best_reward_is_told_of_harder_prompts(tmp_path):
+    with pytest.raises(RunStopped, match=r"(?s)nothing was kept.*add harder prompts"):
+        play(make_scored(tmp_path / "run", Following(lambda *_: "good"), num_cycles=2))

@@ -101,14 +101,14 @@ class Build:
     """What sandboxes must see besides the host's toolchain folders and `verifier.mounts`."""
     preamble: Preamble | None = None
     """Headers that may be precompiled for the first command, which must accept `-include`."""
-    library: Preamble | None = None
-    """Code that is compiled once, and that the commands link as LIBRARY_FILE."""
     flavour: Flavour | None = None
     """The Python interpreter to preload in the sandbox, if commands are "module:function" calls."""
     resident: ServerBuild | None = None
     """A build by a compile server, which is tried before the commands."""
     run: tuple[str, ...] = ()
     """What runs this program, if that is not the language's usual command."""
+    library: Preamble | None = None
+    """Code that is compiled once, and that the commands link as LIBRARY_FILE."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,10 +131,6 @@ class Language:
     """The tests_kinds that `drive` knows."""
     list_dependencies: Callable[[Task], Iterable[Dependency]] = lambda task: ()
     """Lists the dependencies of a task's test code that this machine may lack."""
-    find_answers_file: Callable[[Task, Probes], Task] | None = None
-    """Returns the task with the `code_path` by which its test code includes the answer. Raises UnsupportedTests."""
-    find_framework: Callable[[Task], FrameworkCode | None] = lambda task: None
-    """Returns the framework of a task's test code, if it must be compiled."""
     least_memory_mb: int = 0
     """Resident memory that the runtime itself needs. A lower memory limit is raised to this value."""
     reserved_bytes: int = 0
@@ -156,6 +152,10 @@ class Language:
     """Whether a task's flags enable warnings. If so, the program is first built without the harness, which has some."""
     ignores_cflags: tuple[str, ...] = ("files",)
     """The tests_kinds whose build cannot take a task's compiler flags."""
+    find_answers_file: Callable[[Task, Probes], Task] | None = None
+    """Returns the task with the `code_path` by which its test code includes the answer. Raises UnsupportedTests."""
+    find_framework: Callable[[Task], FrameworkCode | None] = lambda task: None
+    """Returns the framework of a task's test code, if it must be compiled."""
 
     def here(self) -> Language:
         """Return this row, with `run` set to None if this machine lacks the tool that runs its programs."""

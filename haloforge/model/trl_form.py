@@ -21,7 +21,7 @@ def decode_as_trl(tokenizer: PreTrainedTokenizerBase, sample: Sample) -> TrlComp
     if not _parses_responses(tokenizer):
         return TrlCompletion(text, {"role": "assistant", "content": text})
 
-    from trl.chat_template_utils import parse_response
+    from haloforge.model.trl_internals import parse_response
 
     return TrlCompletion(text, parse_response(tokenizer, ids, prefix=list(sample.prompt_token_ids)))
 

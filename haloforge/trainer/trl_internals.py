@@ -1,4 +1,4 @@
-"""Subclasses TRL's SFTTrainer. All use of private parts of TRL, transformers and accelerate is in this module.
+"""Subclasses TRL's SFTTrainer. Training uses private parts of TRL, transformers and accelerate only here.
 
 tests/test_internals.py checks that the installed releases still call the methods that are overridden here, and read the
 attributes that are set. Importing this module loads torch and TRL.

@@ -178,6 +178,8 @@ class KnownLanguage:
 
     folder: str = ""
     """The language's package; set when the record is found."""
+    exclusive_tests: str = ""
+    """Pattern of tests that no other language of its family can run, such as GoogleTest's in C++."""
 
     def load(self, name: str) -> Any:
         """Import and return the object that the record names as "module:name"."""

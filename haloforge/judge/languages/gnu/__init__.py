@@ -80,6 +80,7 @@ RECORDS = (
         out_of_memory="std::bad_alloc",
         main=rf"\b(?:int|void|auto|signed)\s+main\s*\(|^main\s*\(|{_CPP_FRAMEWORK}",
         test_code=_CPP_FRAMEWORK,
+        exclusive_tests=_CPP_FRAMEWORK,
         tests_to_ask_for="an `int main()` with `assert`s, which includes <cassert> and does not repeat the solution",
         function_end="\n}",
         humaneval_x={"tests_kind": "append_main"},

@@ -37,8 +37,8 @@ def apply_tests_language(answer: Answer, rows: Mapping[str, Language]) -> tuple[
     if not names_language:
         language = task_language
         family_tags = tags & family
-        own_test_code = LANGUAGES[task_language].test_code  # such as GoogleTest's, which only C++ can have
-        fits_family = task.tests_kind == "append_main" and not (own_test_code and re.search(own_test_code, task.tests))
+        exclusive = LANGUAGES[task_language].exclusive_tests
+        fits_family = task.tests_kind == "append_main" and not (exclusive and re.search(exclusive, task.tests))
         if fits_family and len(family_tags) == 1:
             (fenced_language,) = family_tags
             if fenced_language in rows and rows[fenced_language].drive:

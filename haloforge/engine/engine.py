@@ -258,7 +258,7 @@ class VllmEngine:
         if self.settings.sleep_mode == "no" or self.sleeping:
             return
         await self._refuse_requests()
-        with lose_process_on_error("the engine could not sleep, which it need not with placement: restart"):
+        with lose_process_on_error("the engine could not sleep (placement: restart avoids that)"):
             if self.settings.sleep_mode == "sleep":
                 await self._await_alive(self._engine.sleep(level=1))
             else:

@@ -62,9 +62,7 @@ class PartOutcome:
 
 
 def write_report(model: str | None, output: Path, minutes: float) -> bool:
-    """Run the parts for at most `minutes` and write the report. Return whether haloforge is shown to work.
-
-    It is if no part has failed, and a placement has finished.
+    """Run the parts for at most `minutes` and write the report. Return True if none failed and a placement finished.
 
     Args:
         model: a folder or hub id. None: PUBLIC_MODEL.

@@ -1,0 +1,1 @@
+"""The two sides of bench_pace, and the record of checkpoints that they share."""

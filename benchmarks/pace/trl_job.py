@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -87,6 +88,13 @@ def build_settings(folder: Path, rate: float, use_vllm: bool) -> GRPOConfig:
     )
 
 
+def fit_vllm_to_cpu() -> None:
+    """TRL passes vLLM no dtype, so it would emulate BF16, after minutes of compiling. No setting of TRL changes that."""
+    from trl.generation import vllm_generation
+
+    vllm_generation.LLM = partial(vllm_generation.LLM, dtype="float32", enforce_eager=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("model")
@@ -96,6 +104,9 @@ def main() -> None:
     parser.add_argument("--minutes", type=float, required=True)
     parser.add_argument("--vllm", action="store_true", help="sample with vLLM instead of transformers")
     arguments = parser.parse_args()
+
+    if arguments.vllm and not torch.cuda.is_available():
+        fit_vllm_to_cpu()
 
     clock = Clock(arguments.output, arguments.minutes)
     trainer = GRPOTrainer(

@@ -41,7 +41,7 @@ class EngineGroup:
         number = self._choose(request)
         engine = self.engines[number]
         running = self._running[number]
-        prompt_id = request.prompt.id
+        prompt_id = request.task.id
 
         running[prompt_id] += 1
         try:
@@ -58,7 +58,7 @@ class EngineGroup:
         """Return an engine's index: one that is running this prompt, for its prefix cache, or else the least loaded."""
         if is_held_out(request.id, request.cycle):
             return 0
-        loads = [(request.prompt.id not in running, running.total()) for running in self._running]
+        loads = [(request.task.id not in running, running.total()) for running in self._running]
         return loads.index(min(loads))
 
     async def score(

@@ -128,7 +128,7 @@ class PlainVllm:
         from vllm import SamplingParams
 
         outputs = self.llm.generate(
-            [{"prompt_token_ids": self.render(r.prompt.text)} for r in requests],
+            [{"prompt_token_ids": self.render(r.task.text)} for r in requests],
             [
                 SamplingParams(
                     temperature=r.temperature, seed=r.seed, max_tokens=r.max_new_tokens, stop_token_ids=self.stop

@@ -38,7 +38,7 @@ async def generate(request: SampleRequest) -> Sample:
         return await FakeGenerator().sample(request)
     text = f"{'good' if request.seed % 10 < 3 else 'bad'} {request.id}".ljust(TEXT_BYTES, "x")
     asked, answer = (tuple(range(10_000, 10_000 + count)) for count in (PROMPT_TOKENS, ANSWER_TOKENS))
-    return Sample(request.id, request.prompt.id, request.cycle, request.index, text, asked, answer, "stop")
+    return Sample(request.id, request.task.id, request.cycle, request.index, text, asked, answer, "stop")
 
 
 async def simulate(cluster: Cluster, path: Path, cycles: int, count: int, in_actor: bool) -> None:

@@ -82,7 +82,7 @@ class Engine(FakeGenerator):
     async def sample(self, request: SampleRequest) -> Sample:
         if request.id.startswith("check/"):
             return await super().sample(request)
-        task, own = random.Random(request.prompt.id), random.Random(request.seed)
+        task, own = random.Random(request.task.id), random.Random(request.seed)
         length = round(self._median * task.lognormvariate(0, 0.5) * own.lognormvariate(0, 0.35))
         limit = min(length, request.max_new_tokens)
         tokens = (1,) * min(limit, len(request.begun) + (request.budget or limit))
@@ -92,7 +92,7 @@ class Engine(FakeGenerator):
             self.running -= 1
         text = f"{'good' if own.random() < task.betavariate(0.45, 1) else 'bad'} {request.index}"
         end = "stop" if length == len(tokens) else "length" if limit == len(tokens) else PAUSED
-        return Sample(request.id, request.prompt.id, request.cycle, request.index, text, (1,) * 32, tokens, end)
+        return Sample(request.id, request.task.id, request.cycle, request.index, text, (1,) * 32, tokens, end)
 
     async def load_adapter(self, folder: Path, cycle: int) -> None:
         await asyncio.sleep(SYNC_S)

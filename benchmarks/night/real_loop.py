@@ -52,8 +52,8 @@ class World:
     def solves(self, request: SampleRequest, adapter: int) -> bool:
         progress = self.progress[adapter]
         share = SAMPLED_LUCK if request.temperature else GREEDY_LUCK
-        difficulty = self._draw(request.prompt.id)
-        luck = self._draw(request.seed) if request.temperature else self._draw(request.prompt.id, adapter)
+        difficulty = self._draw(request.task.id)
+        luck = self._draw(request.seed) if request.temperature else self._draw(request.task.id, adapter)
         skill = START_SKILL + self.learner.get_gain(progress)
         return math.sqrt(1 - share) * difficulty + math.sqrt(share) * luck < NormalDist().inv_cdf(skill)
 

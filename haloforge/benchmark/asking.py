@@ -47,13 +47,13 @@ class Asker:
 
     async def ask(self, request: SampleRequest) -> Reply:
         """Send the request in the form that suits it. Raises RunStopped if the server does not respond."""
-        if self.infill_route and (gap := find_fillable_gap(request.prompt)):
+        if self.infill_route and (gap := find_fillable_gap(request.task)):
             return await self._fill(request, self.infill_route, gap)
         return await (self._chat(request) if self.is_chat else self._complete(request))
 
     async def _chat(self, request: SampleRequest) -> Reply:
         generation = self.config.generation
-        task = request.prompt
+        task = request.task
         messages: list[Any] = format_messages(build_conversation(task.text, generation.system_prompt, task.before))
         if task.images:
             messages[-1]["content"] = [*_encode_images(task), {"type": "text", "text": task.text}]
@@ -73,7 +73,7 @@ class Asker:
 
     async def _complete(self, request: SampleRequest) -> Reply:
         generation = self.config.generation
-        task = request.prompt
+        task = request.task
         form = request.form
         stops = (*generation.stop, *form.stop)
         text = task.text
@@ -95,7 +95,7 @@ class Asker:
         return _blame_early_end(reply, request.max_new_tokens)
 
     async def _fill(self, request: SampleRequest, route: str, gap: Gap) -> Reply:
-        form = replace(request.prompt, asked_as="infill").form
+        form = replace(request.task, asked_as="infill").form
         limit = form.limit_tokens(request.max_new_tokens)
         sampling = self._describe_sampling(request, form.stop)
         reply = await self.client.fill(route, gap.before, gap.after, max_tokens=limit, **sampling)

@@ -134,13 +134,13 @@ class Collector:
         self._log.append(self.requests[id_])
         if not is_answer:
             if not self.unanswered:
-                log.warning("no answer to %s: %s", request.prompt.id, reply.problem)
+                log.warning("no answer to %s: %s", request.task.id, reply.problem)
             self.unanswered[id_] = reply.problem
             return None
 
         sample = Sample(
             id=request.id,
-            prompt_id=request.prompt.id,
+            prompt_id=request.task.id,
             cycle=0,
             index=request.index,
             text=reply.text,
@@ -150,7 +150,7 @@ class Collector:
             seed=request.seed,
             temperature=request.temperature,
         )
-        rows.add_sample(sample, request.prompt)
+        rows.add_sample(sample, request.task)
         stage.generated += 1
         return sample
 

@@ -150,7 +150,7 @@ def list_requests(benchmark: Benchmark, asked: Mapping[str, Question]) -> Iterat
         for index in range(benchmark.samples + 1):
             yield SampleRequest(
                 id=f"{id_}/{index}",
-                prompt=prompt,
+                task=prompt,
                 cycle=0,
                 index=index,
                 seed=seeds.derive_seed(benchmark.config.seed, "benchmark", id_, index),

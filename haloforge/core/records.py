@@ -451,7 +451,7 @@ class SampleRequest:
     """One completion that the generator is asked for."""
 
     id: str
-    prompt: Task
+    task: Task
     cycle: int
     index: int
     seed: int

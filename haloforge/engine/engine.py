@@ -337,7 +337,7 @@ class VllmEngine:
         encoded = self.codec.encode(request)
         params = self.codec.build_params(encoded)
         adapter = self._get_adapter(request.adapter_id)
-        result = await self._run(request.id, encoded.context_ids, params, adapter, request.prompt.images)
+        result = await self._run(request.id, encoded.context_ids, params, adapter, request.task.images)
         return self.codec.decode(encoded, params, result)
 
     def _get_adapter(self, adapter_id: int | None) -> ServedAdapter | None:

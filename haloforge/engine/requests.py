@@ -78,7 +78,7 @@ class RequestCodec:
 
     def encode(self, request: SampleRequest) -> TokenRequest:
         """Render the prompt. Raises BadInput if it and `max_new_tokens` do not fit `max_model_len`."""
-        task = request.prompt
+        task = request.task
         image_count = len(task.images)
         # In training, a prefill counts among the answer's tokens, so that the model learns to write it.
         prompt_form = replace(request.form, prefill="") if request.for_training else request.form
@@ -97,7 +97,7 @@ class RequestCodec:
         room = self._settings.max_model_len - 1
         if len(prompt_ids) + request.max_new_tokens > room:
             raise BadInput(
-                f"prompt {request.prompt.id} has {len(prompt_ids)} tokens and asks for {request.max_new_tokens} new "
+                f"prompt {request.task.id} has {len(prompt_ids)} tokens and asks for {request.max_new_tokens} new "
                 f"ones, but max_model_len {self._settings.max_model_len} has room for {room} in all: shorten the "
                 "prompt, lower max_new_tokens or raise max_model_len"
             )
@@ -163,14 +163,14 @@ class RequestCodec:
                 token_ids += (self._end_id,)
 
         prompt_ids = encoded.prompt_ids
-        images = request.prompt.images
+        images = request.task.images
         if images:  # vLLM has replaced each image's placeholder with many tokens
             prompt_length = len(output.prompt_token_ids) - len(encoded.begun_ids)
             prompt_ids = tuple(output.prompt_token_ids[:prompt_length])
 
         sample = Sample(
             id=request.id,
-            prompt_id=request.prompt.id,
+            prompt_id=request.task.id,
             cycle=request.cycle,
             index=request.index,
             text=rendering.find_opened_thought(self.tokenizer, prompt_ids + prefill_ids) + form.prefill + text,
@@ -197,7 +197,7 @@ class RequestCodec:
         keep_count = max(keep_count, len(encoded.begun_ids) + 1)  # every request must make progress
         return Sample(
             id=request.id,
-            prompt_id=request.prompt.id,
+            prompt_id=request.task.id,
             cycle=request.cycle,
             index=request.index,
             text="",

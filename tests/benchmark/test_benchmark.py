@@ -235,7 +235,7 @@ def test_a_forecast_counts_what_can_be_learnt_and_the_run_goes_on_from_it(tmp_pa
     """Prompt a is always solved, b and c sometimes, the others never."""
 
     def answer(request, served):
-        id_ = request.prompt.id
+        id_ = request.task.id
         return "good" if id_ == "a" or (id_ in "bc" and request.index == 0) else "bad"
 
     run = make_run(tmp_path / "run", FakeGenerator(answer))

@@ -36,7 +36,7 @@ def finish_run(path, **raft):
     """Play a run whose samples pass or fail by their seed, and return its folder."""
 
     def answer(request, served):
-        return f"{'good' if request.seed % 2 else 'bad'} for {request.prompt.id}"
+        return f"{'good' if request.seed % 2 else 'bad'} for {request.task.id}"
 
     play(make_run(path, Following(answer), num_cycles=1, **raft))
     return path

@@ -117,7 +117,7 @@ SFT = {"model.name": "model", "data.train_file": "rows.jsonl"}
 
 def answer(request, served):
     """Most samples are right, and training solves one of the two held-out tasks."""
-    is_right = request.seed % 4 if request.temperature else served and request.prompt.id == "t100"
+    is_right = request.seed % 4 if request.temperature else served and request.task.id == "t100"
     return "good" if is_right else "bad"
 
 

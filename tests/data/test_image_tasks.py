@@ -250,8 +250,8 @@ def test_a_benchmark_asks_each_question_once_about_white_pictures(tmp_path):
     known = load_image_tasks("own")
     benchmark = job.Benchmark(RaftConfig(), "own", known, tmp_path / "result.json", samples=0)
     asked = [*list_requests(benchmark, blank_images({id_: (task, Form()) for id_, task in known.items()}))]
-    assert [(one.prompt.id, one.prompt.text, one.temperature) for one in asked] == [("a", "a", 0.0), ("b", "b", 0.0)]
-    assert not {picture for one in asked for picture in one.prompt.images} & {*known["a"].images}
+    assert [(one.task.id, one.task.text, one.temperature) for one in asked] == [("a", "a", 0.0), ("b", "b", 0.0)]
+    assert not {picture for one in asked for picture in one.task.images} & {*known["a"].images}
 
 
 def test_the_right_answers_can_be_judged_in_place_of_a_models(tmp_path):

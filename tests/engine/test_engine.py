@@ -153,9 +153,9 @@ def test_a_seed_gives_the_same_sample_alone_reversed_and_in_any_batch(qwen):
 
 def test_few_shot_context_stays_out_of_what_is_trained_and_a_prefill_belongs_to_it(qwen):
     (plain,) = requests(1, new=20)
-    few_shot = replace(plain.prompt, few_shot=(Turn("user", "a hint"),))
-    prefilled = replace(plain, id="prefilled", prompt=few_shot, form=Form(prefill="int main"), for_training=True)
-    as_in_benchmarks = replace(prefilled, id="benchmark", prompt=few_shot.with_few_shot, for_training=False)
+    few_shot = replace(plain.task, few_shot=(Turn("user", "a hint"),))
+    prefilled = replace(plain, id="prefilled", task=few_shot, form=Form(prefill="int main"), for_training=True)
+    as_in_benchmarks = replace(prefilled, id="benchmark", task=few_shot.with_few_shot, for_training=False)
     bare, sample, other = qwen.samples([plain, prefilled, as_in_benchmarks])
     assert sample.bare_prompt_token_ids == bare.prompt_token_ids != sample.prompt_token_ids
     assert sample.text.startswith("int main")

@@ -68,8 +68,8 @@ def run_benchmark(monkeypatch, file, solved, result, *options):
 
 def run_training(folder, file, tasks, solved_by_cycle):
     def answer(request, _):
-        is_held_out = request.prompt.id in tasks
-        return "good" if not is_held_out or request.prompt.id in solved_by_cycle[request.cycle] else "bad"
+        is_held_out = request.task.id in tasks
+        return "good" if not is_held_out or request.task.id in solved_by_cycle[request.cycle] else "bad"
 
     run = make_run(folder, FakeGenerator(answer), held_out={"test": tasks}, num_cycles=1)
     run.folder.statistics["run"]["split"] = draw_split(RaftConfig(), {}, {"test": tasks})

@@ -34,7 +34,7 @@ def make(path, skills, word="", interval=10**6, **raft):
     def answer(request, served):
         if request.for_training:
             return "good" if request.seed % 2 else "bad"
-        is_right = int(request.prompt.id.strip("su")) % 100 < 100 * skills[served]
+        is_right = int(request.task.id.strip("su")) % 100 < 100 * skills[served]
         return ("good" if is_right else "bad") + word
 
     trainer = FakeTrainer()

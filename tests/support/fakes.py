@@ -71,9 +71,9 @@ class FakeGenerator:
 
     async def sample(self, request: SampleRequest) -> Sample:
         if request.id.startswith("check/"):  # for the sync check
-            prompt_ids, ids = tuple(request.prompt.text.encode()), (120,) * request.max_new_tokens
+            prompt_ids, ids = tuple(request.task.text.encode()), (120,) * request.max_new_tokens
             logprobs = (self.get_logprob(),) * len(ids)
-            return Sample(request.id, request.prompt.id, 0, 0, "x", prompt_ids, ids, "length", logprobs=logprobs)
+            return Sample(request.id, request.task.id, 0, 0, "x", prompt_ids, ids, "length", logprobs=logprobs)
         if self.fail_after is not None and len(self.requests) >= self.fail_after:
             raise CutOff
         self.requests.append(request)
@@ -81,11 +81,11 @@ class FakeGenerator:
         tokens = tuple(text.encode())
         return Sample(
             request.id,
-            request.prompt.id,
+            request.task.id,
             request.cycle,
             request.index,
             text,
-            tuple(request.prompt.text.encode()),
+            tuple(request.task.text.encode()),
             tokens,
             "stop",
             request.seed,

@@ -46,14 +46,14 @@ class FakeLimitedGenerator(FakeGenerator):
 
     async def sample(self, request):
         sample = await super().sample(request)
-        return replace(sample, finish_reason="length") if request.prompt.id == "b" else sample
+        return replace(sample, finish_reason="length") if request.task.id == "b" else sample
 
 
 def play_run(path, solved=LEARNS, held_out=12, checks=True, cut_after=None, validates=False):
     """Each cycle has 4 samples of 10 tasks, of which `a` cheats, and 3 samples of each held-out task."""
 
     def answer(request, _):
-        id_ = request.prompt.id
+        id_ = request.task.id
         if id_.startswith("h/"):
             return "good" if int(id_[2:]) in solved[request.cycle] else f"bad {NASTY} {'x' * 200}"
         return "cheat" if id_ == "a" else "good"

@@ -1,6 +1,6 @@
 """Reads rows of answers. Each answer's task is in its own row, or in a prompts file.
 
-for answer in read_answers("samples.jsonl", prompts=read_prompts("HumanEval.jsonl")): …
+for answer in read_answers("samples.jsonl", read_prompts("HumanEval.jsonl")): …
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class UnusableRow:
 
 def read_answers(
     path: str | Path,
-    prompts: Iterable[Task] = (),
+    known_tasks: Iterable[Task] = (),
     on_bad: Callable[[UnusableRow], None] | None = None,
     untested: bool = False,
     keep_unread: KeepUnread = False,
@@ -75,7 +75,7 @@ def read_answers(
     A row without `id` is named by its task and a counter ("HumanEval/3#0"), or else by its place ("line 12").
 
     Args:
-        prompts: tasks that rows name by `task_id` (or `id`).
+        known_tasks: those that rows name by `task_id` (or `id`).
         on_bad: called for a bad row, which is then left out.
         untested: accept answers to tasks whose lists of tests are empty.
         keep_unread: see `read_prompts`.
@@ -84,7 +84,7 @@ def read_answers(
         BadInput: the file cannot be read. Without `on_bad`, also if a row is bad or repeats an earlier id.
     """
     path = Path(path)
-    tasks = {task.id: task for task in prompts}
+    tasks = {task.id: task for task in known_tasks}
     answers: dict[str, RowAnswer] = {}
     places: dict[str, str] = {}
     counts: dict[str, Iterator[int]] = defaultdict(count)

@@ -31,7 +31,7 @@ class Answering:
     def make_greedy_request(self, task: Task, cycle: int) -> SampleRequest:
         return SampleRequest(
             id=f"{cycle}/eval/{task.id}/0",
-            prompt=task,
+            task=task,
             cycle=cycle,
             index=0,
             seed=0,
@@ -52,7 +52,7 @@ class Answering:
         At the deadline, only the tasks before the first unfinished one are returned. Later tasks that did finish tend
         to have short answers, so they would bias the rate. Their samples stay on disk for a resumed run.
         """
-        tasks = {request.prompt.id: request.prompt for request in requests}
+        tasks = {request.task.id: request.task for request in requests}
         stage = self.monitor.make_stage(name, checkpoint.cycle, total=len(requests))
         runner = replace(self.runner, in_flight=self.config.in_flight)  # one engine answers all of them
 
@@ -90,7 +90,7 @@ def _keep_finished_beginning(requests: Sequence[SampleRequest], files: Sequence[
     """
     rows = RolloutRows(*files)
     finished_ids: set[str] = set()
-    for _, task_requests in groupby(requests, key=lambda request: request.prompt.id):
+    for _, task_requests in groupby(requests, key=lambda request: request.task.id):
         request_ids = {request.id for request in task_requests}
         if not request_ids <= rows.results.keys():
             break

@@ -205,7 +205,7 @@ class Evaluator:
                 seed = derive_seed(self.config.seed, "evaluate", cycle, prompt_id, index)
                 id_ = f"{cycle}/eval/{prompt_id}/{index}"
                 yield replace(greedy, id=id_, index=index, seed=seed, temperature=temperature)
-            if cycle == 0 and greedy.prompt.few_shot:
+            if cycle == 0 and greedy.task.few_shot:
                 yield replace(greedy, id=f"0/eval/{prompt_id}/help", for_training=True)
 
 

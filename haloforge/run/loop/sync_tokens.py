@@ -94,7 +94,7 @@ async def decode_and_score(engine: Generator, tempered_logprobs: bool) -> list[D
     requests = [
         SampleRequest(
             id=f"check/{number}",
-            prompt=Task("decoding", "Write."),
+            task=Task("decoding", "Write."),
             cycle=0,
             index=number,
             seed=number,

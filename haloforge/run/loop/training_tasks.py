@@ -80,7 +80,7 @@ class TrainingTasks:
             for index in range(count):
                 yield SampleRequest(
                     id=format_sample_id(cycle, task.id, index),
-                    prompt=task,
+                    task=task,
                     cycle=cycle,
                     index=index,
                     seed=derive_seed(self.config.seed, "sample", cycle, task.id, index),

@@ -181,7 +181,7 @@ class _Filling:
             verifying.create_task(fill_slots(lambda: self.runner.verifier.slots, self._verify_batches))
 
             async with asyncio.TaskGroup() as requesting:
-                for _, prompt_requests in groupby(requests, key=lambda request: request.prompt.id):
+                for _, prompt_requests in groupby(requests, key=lambda request: request.task.id):
                     await self._wait_for_room()
                     self._request(list(prompt_requests), requesting)
                 await asyncio.sleep(0)  # lets the last requests start
@@ -199,7 +199,7 @@ class _Filling:
         ids = [request.id for request in requests]
         self.asked += ids
         # A reward function scores a prompt's samples together. Any other verifier takes them one by one.
-        batches = [ids] if requests[0].prompt.is_scored else [[id_] for id_ in ids]
+        batches = [ids] if requests[0].task.is_scored else [[id_] for id_ in ids]
 
         by_id = dict(zip(ids, requests, strict=True))
         for batch in batches:
@@ -224,7 +224,7 @@ class _Filling:
             return self.on_paused(sample)
 
         self.stage.generated += 1
-        self.rows.add_sample(sample, request.prompt)
+        self.rows.add_sample(sample, request.task)
         self._queue_if_complete(batch)
 
     def _queue_if_complete(self, batch: list[str]) -> None:

@@ -18,7 +18,7 @@ def make(path, cycles):
     """The model solves 2 of the held-out tasks at the start, then 16, 18 and 4."""
 
     def answer(request, _):
-        return "good" if request.for_training or int(request.prompt.id) < (2, 16, 18, 4)[request.cycle] else "bad"
+        return "good" if request.for_training or int(request.task.id) < (2, 16, 18, 4)[request.cycle] else "bad"
 
     return make_run(path, FakeGenerator(answer), held_out={"heldout": DEV}, num_cycles=cycles)
 

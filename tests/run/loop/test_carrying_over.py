@@ -22,7 +22,7 @@ class Pausing(Following):
         sample = await super().sample(request)
         if not request.for_training:
             return sample
-        wanted = {("0", 0): 300, ("1", 1): 9999}.get((request.prompt.id[-1], request.index), 20)
+        wanted = {("0", 0): 300, ("1", 1): 9999}.get((request.task.id[-1], request.index), 20)
         limit = min(wanted, request.max_new_tokens)
         length = min(limit, len(request.begun) + (request.budget or limit))
         ending = "stop" if length == wanted else "length" if length == limit else PAUSED
@@ -57,7 +57,7 @@ def test_nothing_pauses_where_an_update_needs_all_of_its_answers(tmp_path, raft)
 
 
 def solve_few():
-    return Following(lambda request, _: "good" if request.prompt.id.endswith("7") and request.index < 2 else "bad")
+    return Following(lambda request, _: "good" if request.task.id.endswith("7") and request.index < 2 else "bad")
 
 
 def test_kept_samples_wait_until_they_answer_several_prompts(tmp_path):

@@ -34,9 +34,9 @@ def test_an_always_solved_prompt_is_trained_on_only_in_cycle_1_or_with_few_shot_
     class WithContextForB(Following):
         async def sample(self, request):
             sample = await super().sample(request)
-            return replace(sample, bare_prompt_token_ids=(1,)) if request.prompt.id == "b" else sample
+            return replace(sample, bare_prompt_token_ids=(1,)) if request.task.id == "b" else sample
 
-    generator = WithContextForB(lambda r, _: "good" if r.prompt.id in "ab" or r.id.endswith("/c/0") else "bad")
+    generator = WithContextForB(lambda r, _: "good" if r.task.id in "ab" or r.id.endswith("/c/0") else "bad")
     run = make_small(tmp_path / "run", generator, exploration_scale=0.4)
     statistics = play(run)
     kept = [{row["id"].split("/")[1] for row in run.folder.rows(cycle, "kept").read()} for cycle in (1, 2)]

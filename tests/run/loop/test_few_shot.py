@@ -69,8 +69,8 @@ def test_samples_are_drawn_with_help_and_trained_on_without(tmp_path):
 
         async def sample(self, request):
             sample = await super().sample(request)
-            bare = tuple(request.prompt.text.encode())
-            seen = tuple(request.prompt.with_few_shot.text.encode())
+            bare = tuple(request.task.text.encode())
+            seen = tuple(request.task.with_few_shot.text.encode())
             return (
                 dataclasses.replace(sample, prompt_token_ids=seen, bare_prompt_token_ids=bare)
                 if request.for_training
@@ -101,7 +101,7 @@ def test_samples_are_drawn_with_help_and_trained_on_without(tmp_path):
 
 
 def test_help_ends_after_its_cycles(tmp_path):
-    run = make_run(tmp_path / "run", FakeGenerator(lambda request, _: "good" if request.prompt.few_shot else "bad"))
+    run = make_run(tmp_path / "run", FakeGenerator(lambda request, _: "good" if request.task.few_shot else "bad"))
     run.config = run.config.model_copy(
         update={"generation": run.config.generation.model_copy(update={"few_shot_cycles": 2})}
     )

@@ -435,7 +435,7 @@ def held_out_answers(greedy_of_cycle):
     def answer(request, served):
         if "/eval/" not in request.id:
             return "good" if request.index else "bad"
-        return "good" if int(request.prompt.id[1:]) < greedy_of_cycle[request.cycle] else "bad"
+        return "good" if int(request.task.id[1:]) < greedy_of_cycle[request.cycle] else "bad"
 
     return FakeGenerator(answer)
 
@@ -515,7 +515,7 @@ def test_prompts_whose_tests_want_more_than_plain_data_are_counted_and_named(tmp
 
 
 def test_min_samples_never_trains_on_what_is_not_eligible(tmp_path, caplog):
-    generator = FakeGenerator(lambda request, n: "good" if request.index == 0 and request.prompt.id in "abc" else "bad")
+    generator = FakeGenerator(lambda request, n: "good" if request.index == 0 and request.task.id in "abc" else "bad")
     run = make_run(tmp_path / "run", generator, num_cycles=1, min_samples=20)
     play(run)
     assert [id for _, ids, _ in run.trainer.updates for id in ids] == ["1/a/0", "1/b/0", "1/c/0"]

@@ -21,7 +21,7 @@ def make(path, answer, **raft):
 
 
 def solve_half(request, _):
-    return PROSE if request.prompt.id[-1] in "01234" else "bad"
+    return PROSE if request.task.id[-1] in "01234" else "bad"
 
 
 @pytest.mark.parametrize(

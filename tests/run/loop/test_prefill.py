@@ -36,8 +36,8 @@ def play_hard(path, control_of=None, **raft):
 
     def answer(request, _):
         if request.form.prefill:
-            given[request.prompt.id, request.cycle] = request.form.prefill.count("\n")
-        return "good" if control_of or request.form.prefill or request.prompt.id != HARD else "bad"
+            given[request.task.id, request.cycle] = request.form.prefill.count("\n")
+        return "good" if control_of or request.form.prefill or request.task.id != HARD else "bad"
 
     run = make_small(path, Following(answer), **{"num_cycles": 6, "prefill_from_reference": True, **raft})
     run.tasks = {id: replace(prompt, reference="line\n" * 8) for id, prompt in TRAINED.items()}

@@ -153,7 +153,7 @@ def test_a_named_validation_set_is_answered_once_and_left_out_of_the_last_lines(
     rates = [(entry["validation"], entry["eval"]["validation"]["greedy"]) for entry in statistics["cycles"]]
     assert rates == [(rate, rate) for rate in (0.1, 0.6, 0.3)]
     greedy = [request for request in run.generator.requests if not request.temperature]
-    assert sum(request.prompt.id in run.validation for request in greedy) == 3 * len(run.validation)
+    assert sum(request.task.id in run.validation for request in greedy) == 3 * len(run.validation)
     assert read_ending(tmp_path).startswith("Better: 60% of 25 held-out tasks are solved after cycle 1, 12% before")
 
 

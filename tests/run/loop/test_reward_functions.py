@@ -47,7 +47,7 @@ def test_the_page_gets_the_mean_reward_of_each_task_and_cycle(tmp_path):
 
 
 def test_each_step_is_logged_with_its_updates_rewards(tmp_path):
-    generator = Following(lambda request, _: "good" if request.index == 0 and request.prompt.id != "p0" else "bad")
+    generator = Following(lambda request, _: "good" if request.index == 0 and request.task.id != "p0" else "bad")
     run = make_scored(tmp_path / "run", generator, num_cycles=1, prompts_per_update=9, objective="grpo")
     play(run)
 

@@ -182,7 +182,7 @@ def test_the_end_of_the_few_shot_context_is_no_collapse(tmp_path):
 @pytest.mark.parametrize(("breaking", "rollbacks"), [((), 0), ((9,), 1)])
 def test_the_rise_of_the_temperature_is_no_collapse_and_hides_no_later_one(tmp_path, overlaps, breaking, rollbacks):
     def answer(request, _):
-        is_unlucky = request.temperature == 1 and int(request.prompt.id) % 3
+        is_unlucky = request.temperature == 1 and int(request.task.id) % 3
         return "bad" if is_unlucky or run.generator.adapter in run.trainer.broken else "good"
 
     run = make(tmp_path, "wrong", overlaps, breaking=breaking, validation=(), prompts_per_update=128)
@@ -218,7 +218,7 @@ def make_night(path, broken, peak=None, **settings):
     def answer(request, served):
         adapter = run.generator.adapter
         is_peak = adapter == peak if peak else len(run.trainer.updates) == 5
-        is_hard = not request.for_training and int(request.prompt.id[1:]) % 2
+        is_hard = not request.for_training and int(request.task.id[1:]) % 2
         return "bad" if is_hard and not is_peak else run.generator.write(request, served)
 
     run.generator.answer = answer

@@ -189,14 +189,14 @@ class Slow(Following):
 def make_slow(night, path, hours, count_steps):
     """Held-out prompts with an odd number are never solved."""
     run = night.make(path, hours=hours, held_out=60)
-    is_right = lambda request: request.for_training or int(request.prompt.id.strip("h")) % 2 == 0  # noqa: E731
+    is_right = lambda request: request.for_training or int(request.task.id.strip("h")) % 2 == 0  # noqa: E731
     run.generator = Slow(night, count_steps, lambda request, _: "good" if is_right(request) else "bad")
     return run
 
 
 def test_an_evaluation_that_takes_far_longer_ends_on_time_and_favours_no_short_answer(tmp_path, night):
     def count_steps(request):
-        has_become_endless = request.cycle and not request.for_training and int(request.prompt.id[1:]) % 2
+        has_become_endless = request.cycle and not request.for_training and int(request.task.id[1:]) % 2
         return 100 if has_become_endless else 5
 
     statistics = play(make_slow(night, tmp_path, 1, count_steps))

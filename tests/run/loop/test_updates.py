@@ -189,7 +189,7 @@ def test_samples_go_where_a_prompt_is_solved_sometimes(tmp_path):
     """Prompt a is always solved, b and c sometimes, the others never."""
 
     def answer(request, _):
-        id = request.prompt.id
+        id = request.task.id
         return "good" if id == "a" or (id in "bc" and request.index == 0) else "bad"
 
     run = make_small(tmp_path / "run", Following(answer), num_cycles=13, dynamic_sampling=True)
@@ -213,7 +213,7 @@ def test_dynamic_sampling_leaves_no_cycle_without_prompts(tmp_path):
 
 
 def test_relative_weights_teach_from_both_outcomes_and_leave_out_prompts_without_a_difference(tmp_path):
-    generator = Following(lambda request, _: "good" if request.prompt.id == "a" or request.index == 0 else "bad")
+    generator = Following(lambda request, _: "good" if request.task.id == "a" or request.index == 0 else "bad")
     run = make_small(tmp_path / "run", generator, num_cycles=1, sample_weight="relative", prompts_per_update=10)
     statistics = play(run)
     rows = [json.loads(line) for line in (tmp_path / "run/cycle_1_kept.jsonl").read_text().splitlines()]
@@ -260,7 +260,7 @@ def test_the_statistics_and_the_ending_say_where_the_time_went(tmp_path):
 
 def test_prompts_are_counted_by_how_often_they_are_solved(tmp_path):
     def answer(request, _):
-        number = int(request.prompt.id)
+        number = int(request.task.id)
         return "good" if number < 40 or (number < 70 and request.index) else "bad"
 
     run = make_small(tmp_path / "run", Following(answer), num_cycles=1, prompts_per_update=10, held_out={})

@@ -36,7 +36,7 @@ def get_worse(request, served):
     """After cycle 2, only a quarter of the held-out answers can be parsed. All that can are good."""
     if request.for_training:
         return "good" if request.seed % 2 else "bad"
-    return "unparsable" if served > 1 and int(request.prompt.id[1:]) % 4 else "good"
+    return "unparsable" if served > 1 and int(request.task.id[1:]) % 4 else "good"
 
 
 @pytest.mark.parametrize(("offset", "after"), [(2, 0.25), (0, -1.75)], ids=["reward 1", "reward -1"])

@@ -93,8 +93,7 @@ class OpenPrompt:
 class Assembly:
     """A task and its language, with the steps that an assembler uses to join an answer and the tests."""
 
-    prompt: Task
-    """The task."""
+    task: Task
     language: str
     names: tuple[str, ...]
     """Entry points."""
@@ -125,7 +124,7 @@ class Assembly:
         if open_prompt:
             return (open_prompt.name,)
 
-        mask = self.mask(self.prompt.tests)
+        mask = self.mask(self.task.tests)
         test_functions = {find_function_name(item, self.language) for item in self.items(mask)}
         called = set(_PLAIN_CALL.findall(mask)) - _IGNORED_CALLS
         return tuple(sorted(called.difference(test_functions)))
@@ -135,7 +134,7 @@ class Assembly:
 
         The fenced blocks are tried first, from last to first, and then the prompt's whole text.
         """
-        masks = [(code, self._mask_go_empty_types(self.mask(code)).rstrip()) for code in list_prompt_codes(self.prompt)]
+        masks = [(code, self._mask_go_empty_types(self.mask(code)).rstrip()) for code in list_prompt_codes(self.task)]
         for code, mask in masks:
             name = self._find_function_of_brace(mask, len(mask) - 1) if mask.endswith("{") else None
             if name:
@@ -151,7 +150,7 @@ class Assembly:
             return None
         with_brace = f"{head} {{"
         name = self._find_function_of_brace(with_brace, len(with_brace) - 1)
-        if name is None or name not in find_identifiers(f"{self.prompt.entry_point} {self.prompt.tests}"):
+        if name is None or name not in find_identifiers(f"{self.task.entry_point} {self.task.tests}"):
             return None
 
         # Reject an example call, which has no return type before the name, and a sentence that names the function.
@@ -189,7 +188,7 @@ class Assembly:
         open_prompt = self.find_open_prompt()
         if open_prompt is None or code.startswith(open_prompt.code):
             return code
-        return add_prompt_declarations(code, open_prompt.code, open_prompt.name, self.prompt.tests, self.language)
+        return add_prompt_declarations(code, open_prompt.code, open_prompt.name, self.task.tests, self.language)
 
     def find_mains(self, code: str) -> list[tuple[int, int]]:
         """Return the spans of the main functions, which are at the top level or static."""
@@ -322,7 +321,7 @@ class Assembly:
         mask = self.mask(rest)
         used = find_identifiers(self.mask(body))
         declared = list_declared(rest, self.language)
-        if self.language in get_profile(self.prompt.graded_as).stop and not list_names(declared) & used:
+        if self.language in get_profile(self.task.graded_as).stop and not list_names(declared) & used:
             return ""
 
         # An unclosed last declaration is kept if other code uses it, since it may lack only its closing braces.

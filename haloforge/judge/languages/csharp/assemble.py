@@ -17,7 +17,7 @@ _SYSTEM_USING = re.compile(r"^using\s+(?:static\s+)?System\b[\w.]*\s*;$")
 
 
 def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
-    tests = assembly.prompt.tests
+    tests = assembly.task.tests
     scopes_to_close = max(0, -count_open_braces(assembly.mask(tests)))
     checks = ("Main",) if tests else ()
     code = assembly.complete_answer(raw, code, scopes_to_close)
@@ -72,7 +72,7 @@ def _declares_type(code: str, assembly: Assembly) -> bool:
 
 def _is_available(using: str, assembly: Assembly) -> bool:
     """Whether a `using` line may compile: it names System, or the task references a library."""
-    has_libraries = re.search(r"[-/]r(?:eference)?:", assembly.prompt.cflags or "")
+    has_libraries = re.search(r"[-/]r(?:eference)?:", assembly.task.cflags or "")
     return bool(has_libraries or _SYSTEM_USING.match(using))
 
 

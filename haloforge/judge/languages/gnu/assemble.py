@@ -20,10 +20,10 @@ _RESTORE_ASSERT = "#undef NDEBUG\n#include <assert.h>\n"
 
 
 def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
-    tests = assembly.prompt.tests
+    tests = assembly.task.tests
     # A header in the prompt is a file to complete or to include, and no start of a function.
     _, source = split_header_and_source(code)
-    has_header = bool(source) or any(is_answers_path(path, assembly.prompt) for path in assembly.prompt.files)
+    has_header = bool(source) or any(is_answers_path(path, assembly.task) for path in assembly.task.files)
     if not has_header:
         code = assembly.complete_answer(raw, code)
 
@@ -35,12 +35,12 @@ def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
         if re.search(r"\bassert\s*\(", assembly.mask(tests)) and not re.match(r"\s*#undef NDEBUG", tests):
             tests = _RESTORE_ASSERT + tests
     checks = ("main",) if tests else ()
-    if not tests and not assembly.prompt.code_path:
+    if not tests and not assembly.task.code_path:
         return Parts(code)
 
     # These files are built without the harness, for their warnings. A framework cannot be linked then.
     framework = find_framework(tests)
-    layout = lay_out(code, remove_framework(tests, framework) if framework else tests, assembly.prompt)
+    layout = lay_out(code, remove_framework(tests, framework) if framework else tests, assembly.task)
     rest = layout.source or ("" if framework else layout.tests)
     main_file = f"{layout.before}{layout.answer}\n\n" + rest.strip("\n") + "\n"
     main_name = LANGUAGES[assembly.language].file

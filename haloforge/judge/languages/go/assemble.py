@@ -25,8 +25,8 @@ _STANDARD = (
 
 
 def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
-    tests = assembly.prompt.tests
-    kind = assembly.prompt.tests_kind
+    tests = assembly.task.tests
+    kind = assembly.task.tests_kind
     has_test_file = kind == "go_test"
     code = assembly.complete_answer(raw, code)
     checks = find_test_names(tests)

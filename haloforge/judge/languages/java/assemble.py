@@ -13,7 +13,7 @@ from haloforge.judge.languages.java.source import JDK_IMPORT, list_classes, list
 
 
 def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
-    tests = assembly.prompt.tests
+    tests = assembly.task.tests
     scopes_to_close = max(0, -count_open_braces(assembly.mask(tests)))
     code = assembly.complete_answer(raw, code, scopes_to_close)
 

@@ -7,7 +7,7 @@ from haloforge.judge.languages.node.modules import list_package_imports
 
 
 def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
-    tests = assembly.prompt.tests
+    tests = assembly.task.tests
     code = assembly.complete_answer(raw, code)
     if open_prompt := assembly.find_open_prompt():
         tests = "".join(list_package_imports(open_prompt.code, tests)) + tests

@@ -20,7 +20,7 @@ def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
         raw: the model's answer, with any prose and Markdown fences.
         code: the code that was extracted from `raw`.
     """
-    tests = assembly.prompt.tests
+    tests = assembly.task.tests
     code = assembly.complete_answer(raw, code)
     checks = _name_checks(assembly)
     if not code.strip() or assembly.as_it_stands:
@@ -56,8 +56,8 @@ def _is_foreign_use(item: Declaration) -> bool:
 
 
 def _name_checks(assembly: Assembly) -> tuple[str, ...]:
-    tests = assembly.prompt.tests
-    if assembly.prompt.tests_kind == "append_cfg_test":
+    tests = assembly.task.tests
+    if assembly.task.tests_kind == "append_cfg_test":
         return find_test_names(tests, assembly)
     return ("main",) if tests else ()
 

@@ -74,12 +74,12 @@ class _OpenPrompt(NamedTuple):
 
 
 def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
-    tests = _add_missing_calls(assembly.prompt.tests, assembly.names)
+    tests = _add_missing_calls(assembly.task.tests, assembly.names)
     checks = list_check_lines(tests)
     if assembly.as_it_stands or not (code.strip() or raw.strip()):
-        return Parts(set_up_answer(code, assembly.prompt), tests, checks)
+        return Parts(set_up_answer(code, assembly.task), tests, checks)
 
-    open_prompt = _find_open_prompt(assembly.prompt)
+    open_prompt = _find_open_prompt(assembly.task)
     if open_prompt:
         cut_body = _cut_after_function(raw, code, assembly, open_prompt)
         if cut_body is not None:
@@ -93,10 +93,10 @@ def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
         code = _add_from_prompt(code, assembly, open_prompt)
 
     if not is_python(code):
-        code = _join_to_prompt(raw, assembly.prompt) or code
+        code = _join_to_prompt(raw, assembly.task) or code
     if tests:
         code = remove_reading_example(_remove_main_guard(code), assembly.names)
-    return Parts(set_up_answer(code, assembly.prompt), tests, checks)
+    return Parts(set_up_answer(code, assembly.task), tests, checks)
 
 
 def _cut_after_function(raw: str, code: str, assembly: Assembly, open_prompt: _OpenPrompt) -> str | None:
@@ -105,7 +105,7 @@ def _cut_after_function(raw: str, code: str, assembly: Assembly, open_prompt: _O
     if not is_indented(text) or find_fenced_blocks(text):
         return None
 
-    stop = get_profile(assembly.prompt.graded_as).stop.get("python")
+    stop = get_profile(assembly.task.graded_as).stop.get("python")
     candidates = [text]
     if not _is_whole_answer(code, assembly.names):
         candidates.append(_fit_indent(text, open_prompt))
@@ -272,17 +272,17 @@ def _add_from_prompt(code: str, assembly: Assembly, open_prompt: _OpenPrompt | N
         # The answer replaces the prompt's function, so the imports inside that function move to the top level.
         imports = [ast.unparse(node) for node in open_prompt.function.body if isinstance(node, IMPORT_NODES)]
         prompt = "".join(f"{line}\n" for line in imports if line not in code) + open_prompt.closed
-        code = _add_declarations(code, prompt, open_prompt.function.name, assembly.prompt.tests)
+        code = _add_declarations(code, prompt, open_prompt.function.name, assembly.task.tests)
 
     tree = parse_python(code)
     if tree is None:
         return code
 
     missing_names = parse_piece(code, "python").missing_names
-    if grading.wants_solution_class(assembly.prompt):
-        lines = grading.find_missing_lines(tree, missing_names, parse_python(assembly.prompt.tests))
+    if grading.wants_solution_class(assembly.task):
+        lines = grading.find_missing_lines(tree, missing_names, parse_python(assembly.task.tests))
     else:
-        names = sorted(missing_names & _TYPING_NAMES & find_identifiers(assembly.prompt.text))
+        names = sorted(missing_names & _TYPING_NAMES & find_identifiers(assembly.task.text))
         has_star = any("*" in find_bound_names(node) for node in tree.body)
         lines = [f"from typing import {', '.join(names)}"] if names and not has_star else []
     return put_first(code, tree, "".join(f"{line}\n" for line in lines))

@@ -37,7 +37,7 @@ def test_completions_are_joined_with_the_tasks_that_they_name(read):
     rows = [{"task_id": "HumanEval/0", "completion": c} for c in "ab"] + [
         {"task_id": 7, "completion": "c", "id": "mine"}
     ]
-    answers = read(*rows, prompts=TASKS)
+    answers = read(*rows, known_tasks=TASKS)
     assert [a.id for a in answers] == ["HumanEval/0#0", "HumanEval/0#1", "mine"]
     assert [a.task for a in answers] == [TASKS[0], TASKS[0], TASKS[1]]
     assert not any(a.as_it_stands for a in answers)
@@ -71,9 +71,9 @@ def test_a_task_that_the_prompts_lack_is_named(read):
     with pytest.raises(
         BadInput, match=r"line 1: task_id is 'MBPP/2', but there is no prompt with this id; expected one of the 2"
     ):
-        read({"task_id": "MBPP/2", "completion": "x"}, prompts=TASKS)
+        read({"task_id": "MBPP/2", "completion": "x"}, known_tasks=TASKS)
     with pytest.raises(BadInput, match='task_id" is missing; it must name the prompt'):
-        read({"completion": "x"}, prompts=TASKS)
+        read({"completion": "x"}, known_tasks=TASKS)
 
 
 def test_a_completion_that_is_null_is_an_empty_answer(read):
@@ -106,12 +106,15 @@ MBPP = {"text": "Triple n.", "code": "def triple(n): return 3 * n", "test_list":
 )
 def test_of_two_answers_in_a_row_the_other_is_named_once(read, caplog, prompts, row, judged, other):
     row = {"task_id": 7, "tests": "assert triple(2) == 6"} | row
-    assert [answer.text for answer in read(row, row, prompts=prompts)] == ["2", "2"]
+    assert [answer.text for answer in read(row, row, known_tasks=prompts)] == ["2", "2"]
     assert caplog.text.count(f'"{judged}" is judged, and "{other}" is not') == 1
 
 
 def test_an_expected_final_answer_is_no_second_answer(read, caplog):
-    read({"id": "q", "completion": "It is 2.", "answer": "2"}, prompts=[Task("q", "1 + 1?", solution=Solution(("2",)))])
+    read(
+        {"id": "q", "completion": "It is 2.", "answer": "2"},
+        known_tasks=[Task("q", "1 + 1?", solution=Solution(("2",)))],
+    )
     assert not caplog.text
 
 

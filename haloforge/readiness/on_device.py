@@ -289,6 +289,10 @@ def main(name: str, model: str, folder: str) -> None:
     figures = MEASUREMENTS[name](model or ensure_untrained_model(), Path(folder))
     print(json.dumps(figures), flush=True)
 
+    # On a GPU, autograd's thread may still be freeing the last backward pass. If it asks for the GIL while Python
+    # shuts down, the process aborts, and a finished measurement would count as failed.
+    os._exit(0)
+
 
 if __name__ == "__main__":
     main(*sys.argv[1:])

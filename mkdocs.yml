@@ -51,6 +51,7 @@ nav:
       - guides/vision.md
       - guides/assistants.md
       - guides/own-reward.md
+      - guides/tools.md
       - guides/extending.md
       - guides/troubleshooting.md
   - Concepts:

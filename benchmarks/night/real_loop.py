@@ -28,6 +28,7 @@ from haloforge.core.records import Sample, SampleRequest, Task, TrainingExample
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import TEST_SET, RunFolder
 from haloforge.run.loop.run import RaftRun
+from haloforge.run.loop.sources.references import RenderedReference
 from haloforge.trainer.plan import CyclePart
 from tests.support.fake_runs import Following, play
 from tests.support.fakes import FakeTrainer, FakeVerifier, read_adapter
@@ -118,8 +119,8 @@ class FakeReferences:
     def without_fences(self) -> Self:
         return self
 
-    def render(self, task: Task) -> tuple[list[int], list[int]]:
-        return list(REFERENCE_PROMPT), [2]
+    def render(self, task: Task) -> RenderedReference:
+        return RenderedReference(list(REFERENCE_PROMPT), [2])
 
 
 @dataclass(frozen=True)

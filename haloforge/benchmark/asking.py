@@ -8,16 +8,19 @@ A failure that the model causes counts as a wrong answer. A failure that the ser
 from __future__ import annotations
 
 import base64
+import json
 import mimetypes
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 from haloforge.config import RaftConfig
 from haloforge.core.gaps import Gap
-from haloforge.core.records import SampleRequest, Task
+from haloforge.core.records import SampleRequest, Task, Turn
 from haloforge.judge.answers.extract import remove_thoughts
 from haloforge.judge.tasks.image_files import read_image
-from haloforge.judge.tasks.messages import format_messages
+from haloforge.judge.tasks.messages import format_server_messages
+from haloforge.judge.tasks.plain import format_calls
 from haloforge.model.infill_cutting import cut_middle
 from haloforge.model.rendering import PLAIN_STOP, build_conversation, format_plain_prompt
 from haloforge.model.server.client import Client
@@ -52,22 +55,34 @@ class Asker:
         return await (self._chat(request) if self.is_chat else self._complete(request))
 
     async def _chat(self, request: SampleRequest) -> Reply:
+        """Tool calls become part of the answer's text, as they are in a local model's."""
+        reply = await self.continue_chat(request, (), self.choose_chat_limit(request))
+        return replace(reply, text=reply.text + format_calls({"tool_calls": reply.calls}))
+
+    def choose_chat_limit(self, request: SampleRequest) -> int:
+        return CHAT_TOKENS if self.uses_chat_limit else request.max_new_tokens
+
+    async def continue_chat(self, request: SampleRequest, turns: Sequence[Turn], limit: int) -> Reply:
+        """Return the model's message after the request's prompt and `turns`, in at most `limit` tokens."""
         generation = self.config.generation
         task = request.task
-        messages: list[Any] = format_messages(build_conversation(task.text, generation.system_prompt, task.before))
+        prompt = build_conversation(task.text, generation.system_prompt, task.before, task.tool_use)
+        messages = format_server_messages([*prompt, *turns])
         if task.images:
-            messages[-1]["content"] = [*_encode_images(task), {"type": "text", "text": task.text}]
+            question = messages[len(prompt) - len(task.tool_use.turns) - 1]
+            question["content"] = [*_encode_images(task), {"type": "text", "text": task.text}]
 
         sampling = self._describe_sampling(request, tuple(generation.stop))
         if variables := self.config.model.chat_template_kwargs:
             sampling["chat_template_kwargs"] = variables
-        limit = CHAT_TOKENS if self.uses_chat_limit else request.max_new_tokens
+        if task.tool_use.schemas:
+            sampling["tools"] = [json.loads(schema) for schema in task.tool_use.schemas]
         reply = await self.client.chat(messages, max_tokens=limit, **sampling)
 
         # A truncated reply may be untagged reasoning, whose code drafts must not count as the answer.
         if reply.error == CUT_OFF and self.uses_chat_limit:
             reply = replace(reply, text="", thought=reply.thought + reply.text)
-        if reply.error is None and not remove_thoughts(reply.text).strip():
+        if reply.error is None and not reply.calls and not remove_thoughts(reply.text).strip():
             return replace(reply, error=EMPTY)
         return _blame_early_end(reply, limit)
 

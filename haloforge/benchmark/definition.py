@@ -17,7 +17,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.ownership import is_json_with, require_own_file
 from haloforge.core.records import SampleRequest, Task, VerifiedSample
 from haloforge.engine import seeds
-from haloforge.jobs.preparation.tasks import make_bad_rows
+from haloforge.jobs.preparation.tasks import digest_schemas, keep_stored_prompts, make_bad_rows
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row
@@ -88,6 +88,14 @@ class Benchmark:
     @cached_property
     def reward_digest(self) -> str | None:
         return digest_own_reward(self.config)
+
+    @property
+    def tools_identity(self) -> dict[str, Any]:
+        """What tools add to the identity of the samples."""
+        return digest_schemas(task.tool_use for task in self.tasks.values())
+
+    def with_stored_prompts(self, stored_identity: Mapping[str, Any]) -> Benchmark:
+        return replace(self, tasks=keep_stored_prompts(self.tasks, stored_identity))
 
     def check(self, fresh: bool = False) -> None:
         """Raise BadInput or MissingTool if unrelated files would be overwritten, or answers cannot be verified here."""

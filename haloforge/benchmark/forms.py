@@ -169,9 +169,9 @@ def _choose_examples(solved: list[Task]) -> list[Task]:
 
 
 def _write_reference(example: Task) -> list[Turn]:
-    turns = []
+    turns: list[Turn] = []
     for row in parse_sft_row(format_prompt_row(name_function(example)), "last"):
-        turns += [Turn("user", row.prompt or ""), Turn("assistant", row.completion)]
+        turns += row.turns[len(row.before) :]
     return turns
 
 

@@ -53,6 +53,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
 
     folder = benchmark.folder
     stored = {} if fresh else read_json_object(folder.path / IDENTITY_FILE)
+    benchmark = benchmark.with_stored_prompts(stored)
     config = _fit_settings(benchmark.config, start, stored)
     has_project_tasks = any(task.place for task in benchmark.tasks.values())
     config = decide_form(config, start, has_project_tasks)
@@ -131,6 +132,7 @@ def _record_identity(
     full_identity = {"start": start.digest, "tasks": benchmark.digest, **schema.select_identity(benchmark.config)}
     identity_keys = ("start", "tasks", "model", "seed", "generation", "verifier", "limits")
     identity = {key: full_identity[key] for key in identity_keys} | {"ends_on_token": ends_on_token}
+    identity |= benchmark.tools_identity
     folder.require_same(stored_identity, identity)
 
     if stored and "chat_template" not in stored["model"]:

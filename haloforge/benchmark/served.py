@@ -88,6 +88,10 @@ def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh
         benchmark = replace(benchmark, config=benchmark.config.with_values({"generation.max_new_tokens": limit}))
     if server.form == "completion" and any(task.images for task in benchmark.tasks.values()):
         raise BadInput("tasks with images are asked by chat: leave --form out")
+    if server.form == "completion" and any(
+        turn.calls for task in benchmark.tasks.values() for turn in task.conversation
+    ):
+        raise BadInput("tasks with tool calls are asked by chat: leave --form out")
 
     benchmark.check(fresh)
     folder = benchmark.folder
@@ -100,6 +104,7 @@ async def _measure(
 ) -> Measurement:
     config = benchmark.config
     stored_identity = _read_identity(folder)
+    benchmark = benchmark.with_stored_prompts(stored_identity)
     start_time = time.monotonic()
 
     # A resumed benchmark keeps the prompt form and the token limit that it started with.
@@ -233,6 +238,7 @@ def _require_same_run(
         "generation": benchmark.config.generation.model_dump(mode="json", include={*REQUEST_SETTINGS}),
         "chat_template_kwargs": benchmark.config.model.chat_template_kwargs,
         **{key: config_identity[key] for key in ("seed", "verifier", "limits")},
+        **benchmark.tools_identity,
     }
     identity = seal_secrets(identity)
     folder.require_same(stored_identity or None, identity)

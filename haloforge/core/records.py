@@ -109,12 +109,45 @@ class Checker:
 
 
 @dataclass(frozen=True, slots=True)
+class ToolCall:
+    """The assistant's request to run a tool."""
+
+    name: str
+    arguments: str
+    """A JSON object."""
+    id: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Turn:
-    """One message of a conversation."""
+    """One message of a conversation. Its repr has only role and text, because stored digests of SFT data hash that."""
 
     role: str
-    """system | user | assistant"""
+    """system | user | assistant | tool"""
     text: str
+    calls: tuple[ToolCall, ...] = field(default=(), repr=False)
+    tool_name: str = field(default="", repr=False)
+    call_id: str = field(default="", repr=False)
+    """The tool and the call whose result this is, for the role `tool`."""
+
+    @property
+    def text_with_calls(self) -> str:
+        """The message for a person to read."""
+        calls = [f"{call.name}({call.arguments})" for call in self.calls]
+        return "\n".join(filter(None, (self.text, *calls)))
+
+
+@dataclass(frozen=True, slots=True)
+class ToolUse:
+    """What tools add to a prompt."""
+
+    schemas: tuple[str, ...] = ()
+    """The functions that the model is shown, each as JSON in OpenAI's form."""
+    turns: tuple[Turn, ...] = ()
+    """The calls and results that follow the user's last message."""
+
+
+NO_TOOL_USE = ToolUse()
 
 
 @dataclass(frozen=True, slots=True)
@@ -301,6 +334,9 @@ class Task:
     """The prompt form, which a job sets from its settings and model. It affects no verdict and is not written back."""
     repair: LineRepair | None = None
     """The program in which the answer replaces a line (tests_kind line_repair)."""
+    tool_use: ToolUse = NO_TOOL_USE
+    reference_turns: tuple[Turn, ...] = ()
+    """The calls and results that lead to `reference`, if that ends an episode."""
 
     def __post_init__(self) -> None:
         _mend(self, "text", "tests")
@@ -319,6 +355,15 @@ class Task:
         if self.database:
             return self.text.removeprefix(self.database.schema)
         return "\n".join(image.digest for image in self.images) or self.text
+
+    @property
+    def conversation(self) -> tuple[Turn, ...]:
+        """All messages of the prompt."""
+        return (*self.before, Turn("user", self.text), *self.tool_use.turns)
+
+    def with_schemas(self, schemas: tuple[str, ...]) -> Task:
+        """Return the task with these functions shown to the model, in place of its own."""
+        return replace(self, tool_use=replace(self.tool_use, schemas=schemas))
 
     @property
     def family(self) -> str:
@@ -506,6 +551,8 @@ class Sample:
     """The sampler's log-probability of each token, if the request wanted them. None for one that was not sampled."""
     logprobs_temperature: float = 1.0
     """The temperature of the distribution that `logprobs` are from."""
+    loss_mask: tuple[int, ...] | None = None
+    """For each of `token_ids`, 1 if it is the model's, and 0 if it is part of a tool's result. None: all are 1."""
 
     @property
     def is_cut_off(self) -> bool:
@@ -594,3 +641,10 @@ class TrainingExample:
     """The logits are divided by this in the loss, so that its log-probabilities are comparable with `logprobs`."""
     task_id: str | None = None
     """The task within whose samples the advantage was computed."""
+    loss_mask: tuple[int, ...] | None = None
+    """See `Sample.loss_mask`. The last token always carries loss."""
+
+    @property
+    def label_count(self) -> int:
+        """The number of tokens that carry loss."""
+        return sum(self.loss_mask) if self.loss_mask else len(self.token_ids)

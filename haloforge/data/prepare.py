@@ -330,6 +330,8 @@ def _make_sft_row(row: Row, data: DataSet, set_metadata: Row, template: str, sys
         fence = f"```{task.language or ''}\n{code.rstrip()}\n```"
         turns = (*task.before, Turn("user", task.text), Turn("assistant", fence))
 
+    if any(turn.calls for turn in turns):
+        raise BadInput("it has tool calls, which only a model's own chat template can write")
     if system_prompt and turns[0].role != "system":
         turns = (Turn("system", system_prompt), *turns)
     row_metadata = {key: row[key] for key in ("difficulty", "tags") if row.get(key)}

@@ -9,7 +9,7 @@ from functools import lru_cache, partial
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import PAUSED, Form, Sample, SampleRequest, Seen, Turn
+from haloforge.core.records import PAUSED, Form, Sample, SampleRequest, Seen, ToolUse, Turn
 from haloforge.engine import vllm_internals
 from haloforge.engine.seeds import derive_seed
 from haloforge.engine.settings import EngineSettings
@@ -73,8 +73,11 @@ class RequestCodec:
         if settings.images:
             self._banned_tokens = dict.fromkeys(find_image_token_ids(settings.model_dir), -100.0)
 
-    def _render_uncached(self, text: str, before: tuple[Turn, ...], form: Form, images: int) -> tuple[int, ...]:
-        return tuple(rendering.render_prompt(self.tokenizer, text, self._settings.system_prompt, before, form, images))
+    def _render_uncached(
+        self, text: str, before: tuple[Turn, ...], tool_use: ToolUse, form: Form, images: int
+    ) -> tuple[int, ...]:
+        system_prompt = self._settings.system_prompt
+        return tuple(rendering.render_prompt(self.tokenizer, text, system_prompt, before, form, images, tool_use))
 
     def encode(self, request: SampleRequest) -> TokenRequest:
         """Render the prompt. Raises BadInput if it and `max_new_tokens` do not fit `max_model_len`."""
@@ -85,11 +88,11 @@ class RequestCodec:
 
         bare_ids = None
         if request.for_training and task.few_shot:
-            bare_ids = self._render(task.text, task.before, prompt_form, images=0)
+            bare_ids = self._render(task.text, task.before, task.tool_use, prompt_form, images=0)
             task = task.with_few_shot
 
-        prompt_ids = self._render(task.text, task.before, prompt_form, images=image_count)
-        prefilled_ids = self._render(task.text, task.before, request.form, images=image_count)
+        prompt_ids = self._render(task.text, task.before, task.tool_use, prompt_form, images=image_count)
+        prefilled_ids = self._render(task.text, task.before, task.tool_use, request.form, images=image_count)
         prefill_ids = prefilled_ids[len(prompt_ids) :]
         if len(prefill_ids) >= request.max_new_tokens:  # the prefill leaves no room to generate
             return self.encode(replace(request, form=prompt_form))

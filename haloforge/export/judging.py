@@ -27,7 +27,7 @@ from haloforge.model.rendering import (
     find_stop_strings,
     find_stop_token_ids,
     load_tokenizer,
-    render_prompt,
+    render_task,
 )
 from haloforge.model.vision import count_max_images
 from haloforge.run.rollout import metrics
@@ -104,7 +104,9 @@ def answer_by_llama_cpp(source: ExportSource, file: Path, model: Path) -> Answer
     }
 
     def answer(task: Task) -> str:
-        if tokenizer.chat_template and not task.place and not task.form.prefill:
+        # The chat route would take tool calls out of the answer's text.
+        has_tools = task.tool_use.schemas or any(turn.calls for turn in task.conversation)
+        if tokenizer.chat_template and not (task.place or task.form.prefill or has_tools):
             messages = format_messages(build_conversation(task.text, generation.system_prompt, task.before))
             reply = server.handle_chat_completions({"messages": messages, **request_fields})
             return str(_take_choice(reply, file)["message"]["content"] or "")
@@ -126,7 +128,7 @@ def _take_choice(reply: Any, file: Path) -> Any:
 
 
 def _render(tokenizer: Any, source: ExportSource, task: Task) -> list[int]:
-    return render_prompt(tokenizer, task.text, source.config.generation.system_prompt, task.before, task.form)
+    return render_task(tokenizer, task, source.config.generation.system_prompt, task.form)
 
 
 def answer_by_onnxruntime(source: ExportSource, folder: Path) -> Answers:

@@ -104,7 +104,7 @@ def _check_inputs(config: SftConfig, fresh: bool, checkpoint: Path | None) -> tu
     if not fresh:
         folder.load()
 
-    prepared = prepare_sft(config, is_resumed="identity" in folder.statistics["run"])
+    prepared = prepare_sft(config, folder.statistics["run"].get("identity"))
     config = prepared.config
     if fresh:
         folder.require_inputs_stay([*list_named_paths(config), *prepared.start.folders])
@@ -114,7 +114,7 @@ def _check_inputs(config: SftConfig, fresh: bool, checkpoint: Path | None) -> tu
         *list_training_rules(config),
         (config.training.quantize, "lora.dropout", "with training.quantize"),
         (not config.data.validation_split, "early_stopping training.eval_steps", "with data.validation_split: 0"),
-        (not any(row.before for row in prepared.rows), "data.train_on", "on rows that have one answer each"),
+        (all(len(row.turns) == 2 for row in prepared.rows), "data.train_on", "on rows that have one answer each"),
     )
     require_sft_memory(config, prepared.start.base_dir)
     return config, prepared, folder

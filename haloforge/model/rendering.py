@@ -21,6 +21,7 @@ import json
 import logging
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import lru_cache, partial
 from itertools import takewhile
 from pathlib import Path
@@ -30,7 +31,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from haloforge.config.blocks import TEMPLATE_TEXT_KEY
 from haloforge.core.errors import BadInput
 from haloforge.core.gaps import find_gap
-from haloforge.core.records import Form, Task, Turn
+from haloforge.core.records import NO_TOOL_USE, Form, Task, ToolCall, ToolUse, Turn
 from haloforge.judge.tasks.messages import format_messages
 from haloforge.model.infill import find_infill_format, find_infill_tokens, list_middle_ends
 from haloforge.model.metadata import read_config, read_json_object
@@ -45,6 +46,9 @@ PLAIN_STOP = "\n### Task"
 _BATCH_PROMPTS = 256
 _PROBE = "haloforge-probe-7c1f"
 """A unique placeholder for a message, to find what a chat template writes around it."""
+PROBE_CALL = Turn("assistant", "", (ToolCall("probe_7c1f", '{"key_7c1f": "value_7c1f"}', "call07c1f"),))
+PROBE_RESULT = Turn("tool", "result_7c1f", tool_name="probe_7c1f", call_id="call07c1f")
+"""A made-up call and its result, to find what a chat template does with them."""
 _LONE_CHARACTER = "\U0010fffd"
 """A private-use character, which no token merges with the text after it."""
 _OPEN_THOUGHT = re.compile(r"<think>\s*\Z")
@@ -68,6 +72,9 @@ _TAKES_PARTS = re.compile(r"\bin \w+(?:\.content|\[['\"]content['\"]\])")
 """Matches a template that iterates over a message's parts: images and texts."""
 _TAKES_TEXT = re.compile(r"\bis (?:not )?string\b")
 """Matches a template that accepts a plain string as well as a list of parts."""
+
+_templates_with_tools: set[str] = set()
+"""The chat templates that are known to write calls and results."""
 
 log = logging.getLogger("haloforge")
 
@@ -165,6 +172,7 @@ def render_prompt(
     before: Sequence[Turn] = (),
     form: Form | None = None,
     images: int = 0,
+    tool_use: ToolUse = NO_TOOL_USE,
 ) -> list[int]:
     """Return the token ids of a prompt, up to where the model's output begins.
 
@@ -191,23 +199,30 @@ def render_prompt(
     if form is not None and form.continues:
         return _encode_opening(tokenizer, text + form.prefill)
     if form is not None and form.prefill:
-        ids = render_prompt(tokenizer, text, system_prompt, before, images=images)
-        return ids + _encode_continuation(tokenizer, _find_answer_header(tokenizer) + form.prefill)
+        ids = render_prompt(tokenizer, text, system_prompt, before, images=images, tool_use=tool_use)
+        return ids + encode_continuation(tokenizer, _find_answer_header(tokenizer) + form.prefill)
 
-    turns = build_conversation(text, system_prompt, before)
+    turns = build_conversation(text, system_prompt, before, tool_use)
     if tokenizer.chat_template:
-        return _encode(tokenizer, _apply_chat_template(tokenizer, turns, images))
+        return _encode(tokenizer, format_conversation(tokenizer, turns, images, tool_use.schemas))
     if images:
         raise BadInput("the model has no chat template, which would say where images go in a prompt")
     return _encode_opening(tokenizer, format_plain_prompt(turns))
+
+
+def render_task(
+    tokenizer: PreTrainedTokenizerBase, task: Task, system_prompt: str | None, form: Form | None = None
+) -> list[int]:
+    """Call `render_prompt` with the parts of a task."""
+    return render_prompt(tokenizer, task.text, system_prompt, task.before, form, len(task.images), task.tool_use)
 
 
 def _find_answer_header(tokenizer: PreTrainedTokenizerBase) -> str:
     """Return what the chat template puts between the prompt and an answer, such as a channel or an empty thought."""
     if not tokenizer.chat_template:
         return ""
-    prompt_text = _apply_chat_template(tokenizer, [Turn("user", "x")])
-    conversation_text = _apply_chat_template(tokenizer, [Turn("user", "x"), Turn("assistant", _PROBE)])
+    prompt_text = format_conversation(tokenizer, [Turn("user", "x")])
+    conversation_text = format_conversation(tokenizer, [Turn("user", "x"), Turn("assistant", _PROBE)])
     try:
         return _cut_prompt(prompt_text, conversation_text, _PROBE).rpartition(_PROBE)[0]
     except BadInput:  # the template writes a finished conversation differently from its prompt
@@ -222,25 +237,24 @@ def count_prompt_tokens(
 ) -> list[int]:
     """Return the length of `render_prompt` for each task. Plain chat prompts are encoded in batches, for speed."""
     if not tokenizer.chat_template or any(forms):
-        pairs = zip(tasks, forms, strict=True)
-        return [
-            len(render_prompt(tokenizer, task.text, system_prompt, task.before, form, len(task.images)))
-            for task, form in pairs
-        ]
+        return [len(render_task(tokenizer, task, system_prompt, form)) for task, form in zip(tasks, forms, strict=True)]
+
+    def format_task(task: Task) -> str:
+        turns = build_conversation(task.text, system_prompt, task.before, task.tool_use)
+        return format_conversation(tokenizer, turns, len(task.images), task.tool_use.schemas)
 
     lengths: list[int] = []
     for start in range(0, len(tasks), _BATCH_PROMPTS):
-        texts = [
-            _apply_chat_template(tokenizer, build_conversation(task.text, system_prompt, task.before), len(task.images))
-            for task in tasks[start : start + _BATCH_PROMPTS]
-        ]
+        texts = [format_task(task) for task in tasks[start : start + _BATCH_PROMPTS]]
         lengths += map(len, tokenizer(texts, add_special_tokens=False, return_attention_mask=False)["input_ids"])
     return lengths
 
 
-def build_conversation(text: str, system_prompt: str | None, before: Sequence[Turn]) -> list[Turn]:
+def build_conversation(
+    text: str, system_prompt: str | None, before: Sequence[Turn], tool_use: ToolUse = NO_TOOL_USE
+) -> list[Turn]:
     """Return the earlier turns and the prompt, with the system prompt first unless the task has its own."""
-    turns = [*before, Turn("user", text)]
+    turns = [*before, Turn("user", text), *tool_use.turns]
     return [Turn("system", system_prompt), *turns] if system_prompt and turns[0].role != "system" else turns
 
 
@@ -287,6 +301,8 @@ def format_plain_prompt(turns: Sequence[Turn]) -> str:
 
 
 def _format_plain(turn: Turn) -> str:
+    if turn.calls:
+        raise BadInput("the conversation has tool calls, which need a model with a chat template")
     if turn.role == "system":
         return f"{turn.text}\n\n"
     return f"{turn.text}\n" if turn.role == "assistant" else PLAIN_TASK + turn.text + PLAIN_ANSWER
@@ -316,7 +332,7 @@ def render_text(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:
 
 def _render_rest(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:
     """Encode the remainder of an answer, and append the end token."""
-    return [*_encode_continuation(tokenizer, text), find_end_token_id(tokenizer)]
+    return [*encode_continuation(tokenizer, text), find_end_token_id(tokenizer)]
 
 
 def render_example(
@@ -326,11 +342,14 @@ def render_example(
     system_prompt: str | None = None,
     before: Sequence[Turn] = (),
     form: Form | None = None,
+    tool_use: ToolUse = NO_TOOL_USE,
+    calls: tuple[ToolCall, ...] = (),
 ) -> tuple[list[int], list[int]]:
     """Return the token ids of a prompt, exactly as for sampling, and those of its answer, as SFT learns it.
 
     Args:
         form: how the model will be prompted. The answer begins with the form's prefill, or is the code for its gap.
+        calls: the tool calls that follow the answer's text.
 
     Raises:
         BadInput: the chat template does not take such a conversation, or has no room for the answer's thought.
@@ -341,9 +360,9 @@ def render_example(
             return gap_prompt, [*_encode(tokenizer, answer), list_middle_ends(tokenizer)[0]]
         return gap_prompt, _encode(tokenizer, answer + "\n")  # an end token would teach stopping in mid-code
 
-    prompt = render_prompt(tokenizer, text, system_prompt, before)
+    prompt = render_prompt(tokenizer, text, system_prompt, before, tool_use=tool_use)
     if form is not None and form.prefill:
-        prefilled_prompt = render_prompt(tokenizer, text, system_prompt, before, form)
+        prefilled_prompt = render_prompt(tokenizer, text, system_prompt, before, form, tool_use=tool_use)
         rest = answer.removeprefix(form.prefill)
         uses_infill = form.fills_gap and find_infill_format(tokenizer)
         gap = find_gap(text) if uses_infill else None
@@ -354,22 +373,29 @@ def render_example(
             return prefilled_prompt, [*_encode(tokenizer, middle), int(tokenizer.eos_token_id)]
         # The prefill and the rest are encoded separately, as in sampling, so no token spans the boundary.
         return prompt, prefilled_prompt[len(prompt) :] + _render_rest(tokenizer, rest)
+    if calls:
+        require_tool_turns(tokenizer)
     if not tokenizer.chat_template:
         return prompt, _render_rest(tokenizer, answer)
 
     # The template decides how an answer is written, so it renders the conversation without the answer and with it.
-    turns = build_conversation(text, system_prompt, before)
-    prompt_text = _apply_chat_template(tokenizer, turns)
+    turns = build_conversation(text, system_prompt, before, tool_use)
+    prompt_text = format_conversation(tokenizer, turns, schemas=tool_use.schemas)
     closing_text, end_ids = _find_ending(tokenizer)
     end_ids = [*end_ids[:-1], find_end_token_id(tokenizer)]
-    conversation_text = _apply_chat_template(tokenizer, [*turns, Turn("assistant", answer)])
-    reply = _cut_prompt(prompt_text, conversation_text, answer).removesuffix(closing_text)
+    answered = [*turns, Turn("assistant", answer, calls)]
+    conversation_text = format_conversation(tokenizer, answered, schemas=tool_use.schemas)
+    reply = _cut_prompt(prompt_text, conversation_text, answer)
+    if calls and not reply.endswith(closing_text):  # GPT-OSS and others end a call with a token of its own
+        reply = reply.rstrip()
+        end_ids = []
+    reply = reply.removesuffix(closing_text)
 
     all_ids = _encode(tokenizer, prompt_text + reply)
     if all_ids[: len(prompt)] == prompt:
         return prompt, all_ids[len(prompt) :] + end_ids
     # A token spans the boundary between prompt and answer, which cannot happen in sampling: encode them separately.
-    return prompt, _encode_continuation(tokenizer, reply) + end_ids
+    return prompt, encode_continuation(tokenizer, reply) + end_ids
 
 
 def _cut_prompt(prompt: str, conversation: str, answer: str) -> str:
@@ -431,7 +457,7 @@ class _Ending(NamedTuple):
 
 def _find_ending(tokenizer: PreTrainedTokenizerBase) -> _Ending:
     turns = [Turn("user", "x"), Turn("assistant", _PROBE)]
-    closing_text = _apply_chat_template(tokenizer, turns).rpartition(_PROBE)[2]
+    closing_text = format_conversation(tokenizer, turns).rpartition(_PROBE)[2]
     all_special_ids = {id for id, token in tokenizer.added_tokens_decoder.items() if token.special}
     all_special_ids.update(tokenizer.all_special_ids)
 
@@ -445,7 +471,7 @@ def _find_ending(tokenizer: PreTrainedTokenizerBase) -> _Ending:
         return _Ending(closing_text, text_ids + special_ids[:count])
 
     # GLM's answers end where the next turn begins.
-    next_turn_text = _apply_chat_template(tokenizer, [*turns, turns[0]]).rpartition(_PROBE)[2]
+    next_turn_text = format_conversation(tokenizer, [*turns, turns[0]]).rpartition(_PROBE)[2]
     next_turn_ids = _encode(tokenizer, next_turn_text)[:1]
     is_end_token = next_turn_ids and next_turn_ids[0] in all_special_ids and next_turn_ids[0] != tokenizer.bos_token_id
     return _Ending(closing_text, next_turn_ids if is_end_token else [int(tokenizer.eos_token_id)])
@@ -482,19 +508,69 @@ def _encode(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:
     return list(tokenizer.encode(text, add_special_tokens=False))
 
 
-def _encode_continuation(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:
+def encode_continuation(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:
     """Encode a text that follows other tokens, without the space that SentencePiece puts before a first word."""
     if len(_encode(tokenizer, "\n")) == 1:
         return _encode(tokenizer, text)
     return _encode(tokenizer, _LONE_CHARACTER + text)[len(_encode(tokenizer, _LONE_CHARACTER)) :]
 
 
-def _apply_chat_template(tokenizer: PreTrainedTokenizerBase, turns: Sequence[Turn], images: int = 0) -> str:
+def require_tool_turns(tokenizer: PreTrainedTokenizerBase) -> None:
+    """Raise BadInput unless the chat template writes tool calls and their results. Many drop them without an error.
+
+    TRL's `supports_tool_calling` would load torch, and does not say which of the two is lost.
+    """
+    remedy = "use a model that was made for tools, or set model.chat_template"
+    if not tokenizer.chat_template:
+        raise BadInput(f"{tokenizer.name_or_path} has no chat template, which tool calls need; {remedy}")
+    template = str(tokenizer.get_chat_template())
+    if template in _templates_with_tools:
+        return
+
+    subject = f"the chat template of {tokenizer.name_or_path}"
+    try:
+        text = _apply_template(tokenizer, [Turn("user", "x"), PROBE_CALL, PROBE_RESULT])
+    except (BadInput, TypeError) as e:  # TypeError: it adds the arguments to a text
+        raise BadInput(f"{subject} refuses tool calls or their results ({e.__cause__ or e}); {remedy}") from e
+
+    marks = {"tool calls": "value_7c1f", "the results of tools": PROBE_RESULT.text}
+    dropped = [name for name, mark in marks.items() if mark not in text]
+    if dropped:
+        raise BadInput(f"{subject} drops {' and '.join(dropped)}; {remedy}")
+    _templates_with_tools.add(template)
+
+
+def shows_schemas(tokenizer: PreTrainedTokenizerBase, schemas: Sequence[str]) -> bool:
+    """Whether the chat template tells the model of these functions."""
+    question = [Turn("user", "x")]
+    if not tokenizer.chat_template:
+        return False
+    return format_conversation(tokenizer, question, schemas=schemas) != format_conversation(tokenizer, question)
+
+
+def warn_of_unshown_schemas(tokenizer: PreTrainedTokenizerBase, tool_uses: Iterable[ToolUse]) -> None:
+    schemas = next((tool_use.schemas for tool_use in tool_uses if tool_use.schemas), ())
+    if schemas and not shows_schemas(tokenizer, schemas):
+        log.warning('the model does not see the functions in "tools", because no chat template of it shows them')
+
+
+def format_conversation(
+    tokenizer: PreTrainedTokenizerBase, turns: Sequence[Turn], images: int = 0, schemas: Sequence[str] = ()
+) -> str:
     """Render a conversation with the chat template, adding the generation prompt unless the assistant spoke last.
 
     Args:
-        images: the number of images that the last turn begins with.
+        images: the number of images that the user's last message begins with.
+        schemas: see `ToolUse.schemas`.
     """
+    if any(turn.calls for turn in turns):
+        require_tool_turns(tokenizer)
+    return _apply_template(tokenizer, turns, images, schemas)
+
+
+def _apply_template(
+    tokenizer: PreTrainedTokenizerBase, turns: Sequence[Turn], images: int = 0, schemas: Sequence[str] = ()
+) -> str:
     from jinja2 import TemplateError
 
     messages: list[dict[str, Any]] = list(format_messages(turns))
@@ -503,19 +579,22 @@ def _apply_chat_template(tokenizer: PreTrainedTokenizerBase, turns: Sequence[Tur
         messages = [_add_thought_keys(message) if message["role"] == "assistant" else message for message in messages]
     if images or wants_parts:
         messages = [{**message, "content": [{"type": "text", "text": message["content"]}]} for message in messages]
-        messages[-1]["content"][:0] = [{"type": "image"}] * images
+        question = next(message for message in reversed(messages) if message["role"] == "user")
+        question["content"][:0] = [{"type": "image"}] * images
 
+    # Without schemas, `tools` may still come from model.chat_template_kwargs.
+    options: dict[str, Any] = {"tools": [json.loads(schema) for schema in schemas]} if schemas else {}
+    is_prompt = turns[-1].role != "assistant"
     try:
-        return str(
-            tokenizer.apply_chat_template(messages, tokenize=False, add_generation_prompt=turns[-1].role != "assistant")
-        )
+        return str(tokenizer.apply_chat_template(messages, tokenize=False, add_generation_prompt=is_prompt, **options))
     except TemplateError as e:
         if turns[0].role != "system":
             raise BadInput(f"the model's chat template does not take this conversation: {e}") from e
 
     # Some families, such as the first Gemma, refuse the system role: prepend its text to the first message.
     first, *others = turns[1:]
-    return _apply_chat_template(tokenizer, [Turn(first.role, f"{turns[0].text}\n\n{first.text}"), *others], images)
+    merged = replace(first, text=f"{turns[0].text}\n\n{first.text}")
+    return _apply_template(tokenizer, [merged, *others], images, schemas)
 
 
 @lru_cache(8)

@@ -50,4 +50,4 @@ def make_task_row(task: Task) -> Row:
 
 def make_messages(task: Task) -> list[dict[str, str]]:
     """Return the task's prompt and earlier turns as chat messages."""
-    return [*format_messages(task.before), {"role": "user", "content": task.text}]
+    return format_messages(task.conversation)

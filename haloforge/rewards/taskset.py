@@ -69,5 +69,5 @@ class CodeTaskset(vf.Taskset[CodeTask, CodeTasksetConfig]):
         rows = [make_task_row(task) for task in tasks]
         self.config.task.settings.get_judge().read_rows(rows)
         for task, row in zip(tasks, rows, strict=True):
-            prompt = make_messages(task) if task.before else task.text
+            prompt = make_messages(task) if len(task.conversation) > 1 else task.text
             yield CodeTask(CodeData(id=task.id, prompt=prompt, row=json.dumps(row)), self.config.task)

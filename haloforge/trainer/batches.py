@@ -38,7 +38,7 @@ def collate(examples: Sequence[TrainingExample], pad_id: int, packed: bool) -> B
         return torch.tensor([list(row) + [padding] * (width - len(row)) for row in rows])
 
     rows = [join_tokens(example) for example in examples]
-    labels = [[IGNORED_LABEL] * len(example.prompt_token_ids) + list(example.token_ids) for example in examples]
+    labels = [_list_labels(example) for example in examples]
     batch = {"input_ids": lay_out(rows, padding=pad_id), "labels": lay_out(labels, padding=IGNORED_LABEL)}
     if packed:
         batch["position_ids"] = lay_out([range(len(row)) for row in rows], padding=0)
@@ -57,10 +57,18 @@ def collate(examples: Sequence[TrainingExample], pad_id: int, packed: bool) -> B
         temperatures = [[float(example.temperature)] * len(join_tokens(example)) for example in examples]
         batch["temperatures"] = lay_out(temperatures, padding=1.0)
 
-    completion_tokens = sum(len(example.token_ids) for example in examples)
+    completion_tokens = sum(example.label_count for example in examples)
     label_count = int((batch["labels"] != IGNORED_LABEL).sum())
     assert label_count == completion_tokens, f"{label_count} labels for {completion_tokens} completion tokens"
     return batch
+
+
+def _list_labels(example: TrainingExample) -> list[int]:
+    """Label the completion's tokens, except those of tools' results."""
+    labels = list(example.token_ids)
+    if example.loss_mask:
+        labels = [id_ if is_own else IGNORED_LABEL for id_, is_own in zip(labels, example.loss_mask, strict=True)]
+    return [IGNORED_LABEL] * len(example.prompt_token_ids) + labels
 
 
 def _align_logprobs(example: TrainingExample) -> list[float]:

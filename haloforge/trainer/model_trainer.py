@@ -100,7 +100,7 @@ class _Training:
             held_out_loss=held_out_loss,
             weight_change=weight_change,
             samples=len(examples),
-            tokens=sum(len(example.token_ids) for example in examples),
+            tokens=sum(example.label_count for example in examples),
             seconds=time.monotonic() - self.started,
             learning_rate=self.setup.plan.learning_rate,
             notices=(*steps.notices, *batches.notices, *batches.passes.describe_shrinking(steps)),

@@ -89,7 +89,7 @@ def score_sequences(
         variance_sum += scores.rounding_variance_sum
         start = 0
         for index in indices:
-            end = start + len(sequences[index].token_ids)
+            end = start + sequences[index].label_count
             logprobs[index] = tuple(scores.logprobs[start:end])
             start = end
 

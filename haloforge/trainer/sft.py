@@ -228,6 +228,8 @@ def count_long_rows(
         repeated_prefix = row.form.gap.before if row.form.gap else ""
         last_exchange = f"{row.prompt or ''}{repeated_prefix}{row.completion}"
         texts = [last_exchange] + [turn.text for turn in row.before]
+        if row.tool_use.schemas or any(turn.calls for turn in row.turns):
+            return limit + 1  # a template adds text of any length for tools, so only tokenising tells
         return sum(template_tokens + len(text.encode("utf-8", "replace")) for text in texts)
 
     def count_long(subset: Sequence[SftRow]) -> int:
@@ -261,7 +263,7 @@ def make_examples(
             completion = token_ids[1:]
         else:
             prompt, completion = render_example(
-                tokenizer, row.prompt, row.completion, system_prompt, row.before, row.form
+                tokenizer, row.prompt, row.completion, system_prompt, row.before, row.form, row.tool_use, row.calls
             )
         if completion and (limit is None or len(prompt) + len(completion) <= limit):
             yield TrainingExample(str(i), tuple(prompt), tuple(completion))

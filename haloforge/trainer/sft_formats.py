@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from haloforge.core.errors import BadInput
+from haloforge.core.records import ToolCall, Turn
 from haloforge.judge.tasks.fields import read_first_field, read_text_field
 from haloforge.judge.tasks.files import Row, parse_structure, shorten
 from haloforge.judge.tasks.messages import (
@@ -43,6 +44,12 @@ class Message(NamedTuple):
     text: str
     weight: float | None = 1.0
     """0 excludes the message from training. None marks it as part of the row's prompt."""
+    calls: tuple[ToolCall, ...] = ()
+    tool_name: str = ""
+    call_id: str = ""
+
+    def to_turn(self) -> Turn:
+        return Turn(self.role, self.text, self.calls, self.tool_name, self.call_id)
 
 
 def parse_conversation(row: Row) -> tuple[list[str], tuple[Message, ...]]:
@@ -115,7 +122,8 @@ def _parse_pair(
     if prompt_messages[-1].role == "assistant":  # the prompt ends with a prefill
         prefill = prompt_messages.pop()
         answer_messages[0] = answer_messages[0]._replace(text=prefill.text + answer_messages[0].text)
-    if answer == "reference" and "```" not in answer_messages[0].text:  # a task's reference answer is bare code
+    is_bare_code = answer == "reference" and "```" not in answer_messages[0].text and not answer_messages[0].calls
+    if is_bare_code:
         language = row.get("language") or ""
         answer_messages = [Message("assistant", f"```{language}\n{answer_messages[0].text.rstrip()}\n```")]
     if question in ("instruction", "prompt") and row.get("input") and prompt_messages:  # Alpaca
@@ -176,5 +184,6 @@ def _decode_conversation(value: object) -> object:
 def _parse_messages(value: Any, name: str) -> tuple[Message, ...]:
     messages: list[Message] = []
     for turn, raw_message in zip(parse_turns(value, name), value, strict=True):
-        messages += _unwrap(Message(turn.role, turn.text, read_weight(raw_message)))
+        weight = read_weight(raw_message)
+        messages += _unwrap(Message(turn.role, turn.text, weight, turn.calls, turn.tool_name, turn.call_id))
     return tuple(messages)

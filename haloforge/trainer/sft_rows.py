@@ -15,7 +15,7 @@ from typing import Literal
 
 from haloforge.core.errors import BadInput
 from haloforge.core.gaps import GAP_KIND
-from haloforge.core.records import Form, ProjectForm, Turn
+from haloforge.core.records import NO_TOOL_USE, Form, ProjectForm, ToolCall, ToolUse, Turn
 from haloforge.judge.answers.lexing import measure_statements, shift_code
 from haloforge.judge.languages.sql.rows import is_sql_row
 from haloforge.judge.tasks.fields import read_first_field
@@ -26,6 +26,7 @@ from haloforge.judge.tasks.messages import (
     add_thought,
     format_messages,
     is_conversation,
+    split_tool_turns,
 )
 from haloforge.judge.tasks.places import write_reference_answer
 from haloforge.judge.tasks.prompts import (
@@ -37,6 +38,7 @@ from haloforge.judge.tasks.prompts import (
     refuse_evaluation_data,
 )
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
+from haloforge.judge.tasks.tool_use import SCHEMA_FIELDS, parse_schemas
 from haloforge.trainer.row_quality import list_quality_labels
 from haloforge.trainer.sft_formats import (
     EXPECTED_FORMS,
@@ -73,6 +75,18 @@ class SftRow:
     """The conversation before `prompt`, including the row's own system prompt."""
     form: Form = field(default_factory=Form)
     """How the trained model will be prompted. `completion` begins with the form's prefill."""
+    tool_use: ToolUse = NO_TOOL_USE
+    calls: tuple[ToolCall, ...] = ()
+    """The tool calls that follow the text of `completion`."""
+
+    @property
+    def turns(self) -> tuple[Turn, ...]:
+        """The conversation, with the answer as its last message."""
+        question = Turn("user", self.prompt or "")
+        return (*self.before, question, *self.tool_use.turns, Turn("assistant", self.completion, self.calls))
+
+    def with_schemas(self, schemas: tuple[str, ...]) -> SftRow:
+        return replace(self, tool_use=replace(self.tool_use, schemas=schemas))
 
     @property
     def family(self) -> str:
@@ -213,15 +227,17 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
 
     if row.get("tests_kind") == "project" and row.get("reference"):
         task = parse_task(row)
-        yield SftRow(task.text, write_reference_answer(task), task.before, task.form)
+        yield SftRow(task.text, write_reference_answer(task), task.before, task.form, task.tool_use)
         return
+    schemas = parse_schemas(row)
     if _is_task(row):
         row = _read_task(row)
 
     used_fields, messages = parse_conversation(row)
     messages = _add_thought_field(row, messages)
+    schema_fields = SCHEMA_FIELDS if schemas and used_fields != ["text"] else ()
     for name in _CONTENT_FIELDS:
-        if row.get(name) and name not in used_fields and not _repeats(row[name], messages):
+        if row.get(name) and name not in (*used_fields, *schema_fields) and not _repeats(row[name], messages):
             left_out[f'"{name}"'] += 1
 
     if row.get("weight") in (0, "0"):
@@ -230,7 +246,7 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
         yield SftRow(prompt=None, completion=messages[0].text)
     else:
         for answer in _list_answers(messages, " and ".join(used_fields), train_on, left_out):
-            yield _add_prefill(answer, row)
+            yield _add_prefill(answer.with_schemas(schemas) if schemas else answer, row)
 
 
 def _add_thought_field(row: Row, messages: tuple[Message, ...]) -> tuple[Message, ...]:
@@ -275,9 +291,10 @@ def _list_answers(
 
     # Each list filters the one before it, and the user is warned of every filter that drops something.
     replies = [number for number, turn in enumerate(messages) if turn.role == "assistant"]
-    answers = [number for number in replies if number > 0 and messages[number - 1].role == "user"]
+    asked = [number for number in replies if any(turn.role == "user" for turn in messages[:number])]
+    answers = [number for number in asked if messages[number - 1].role in ("user", "tool")]
     weighted = [number for number in answers if messages[number].weight]
-    non_empty = [number for number in weighted if messages[number].text.strip()]
+    non_empty = [number for number in weighted if messages[number].text.strip() or messages[number].calls]
     usable = [number for number in non_empty if has_question(number)]
     if not answers:
         raise BadInput(f"{name}: there is no answer of the assistant to learn")
@@ -295,8 +312,9 @@ def _list_answers(
 
     trained = usable if train_on == "all" else usable[-1:]
     for number in trained:
-        before = tuple(Turn(turn.role, turn.text) for turn in messages[: number - 1])
-        yield SftRow(messages[number - 1].text, messages[number].text, before)
+        (*before, question), tool_turns = split_tool_turns([turn.to_turn() for turn in messages[:number]])
+        answer = messages[number]
+        yield SftRow(question.text, answer.text, tuple(before), tool_use=ToolUse(turns=tool_turns), calls=answer.calls)
 
 
 def _is_task(row: Row) -> bool:
@@ -310,7 +328,7 @@ def _is_task(row: Row) -> bool:
 def _read_task(row: Row) -> Row:
     """Convert a task of a public dataset to a question with its reference answer."""
     task = name_function(parse_task(row))
-    prompt_fields = {"prompt": [*format_messages(task.before), {"role": "user", "content": task.text}]}
+    prompt_fields = {"prompt": format_messages(task.conversation)}
     answer_field = read_first_field(row, ("response", "completion"))
     if answer_field:
         return {**prompt_fields, "completion": row[answer_field]}
@@ -339,6 +357,6 @@ def _join_answers(messages: tuple[Message, ...]) -> tuple[Message, ...]:
             both = (joined.pop(), turn)
             kept = [message for message in both if message.weight] or both
             text = "\n\n".join(message.text for message in kept if message.text.strip())
-            turn = kept[0]._replace(text=text)
+            turn = kept[0]._replace(text=text, calls=both[0].calls + both[1].calls)
         joined.append(turn)
     return tuple(joined)

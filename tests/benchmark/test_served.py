@@ -28,6 +28,7 @@ from tests.support.chat_service import SILENT, Raw, make_completion
 from tests.support.cli import app
 from tests.support.shop import write_database
 from tests.support.small_project import write_files
+from tests.support.tool_models import CALL, QUESTION, RESULT, SCHEMA
 
 pytestmark = pytest.mark.usefixtures("home")
 
@@ -431,3 +432,14 @@ def test_a_model_does_not_gain_by_making_the_reward_abstain(service, tasks):
     result, output = run(service.url, tasks, f"--verifier={reward}:reward")
     assert result["greedy"] == 1 / 3
     assert "the reward abstained on 2 answers, which count as 0" in output
+
+
+def test_a_server_gets_a_tasks_functions_and_its_calls_in_openais_form(service, tmp_path):
+    row = {"id": "a", "prompt": [QUESTION, CALL, RESULT], "answer": "1717", "tools": [SCHEMA]}
+    (tmp_path / "tasks.jsonl").write_text(json.dumps(row))
+    service.answer = lambda _: "1717"
+    run(service.url, tmp_path / "tasks.jsonl")
+    _, call, result = service.asked[-1]["messages"]
+    assert service.asked[-1]["tools"] == [SCHEMA]
+    assert call["tool_calls"][0]["function"] == {"name": "count", "arguments": '{"article": "bolts"}'}
+    assert result["tool_call_id"] == call["tool_calls"][0]["id"]

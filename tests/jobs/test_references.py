@@ -104,6 +104,6 @@ def test_a_thought_for_which_the_template_has_no_place_is_refused_before_the_run
 
 def test_a_reference_has_the_tokens_of_a_sample_that_ends(tmp_path):
     references, tokenizer = collect(base=str(model := build_model(tmp_path))), load_tokenizer(model)
-    prompt_ids, answer_ids = references.render(TASK)
+    prompt_ids, answer_ids, _ = references.render(TASK)
     assert prompt_ids == render_prompt(tokenizer, TASK.text, "Be brief.")
     assert tokenizer.decode(answer_ids) == f"{references.texts[TASK.id]}<|im_end|>"

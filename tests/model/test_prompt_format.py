@@ -66,7 +66,7 @@ def ask_in_raft(start, stored_identity=None, **settings):
 
 def ask_in_sft(model, is_resumed=False):
     config = SftConfig.model_validate({"model": {"name": str(model)}, "data": {"train_file": "rows.jsonl"}})
-    return prepare_sft(config, is_resumed).first_prompt.text
+    return prepare_sft(config, {"start_digest": ""} if is_resumed else None).first_prompt.text
 
 
 def ask_in_benchmark(model, output, monkeypatch):

@@ -25,7 +25,7 @@ class FakeReferences:
         return FakeReferences({id_: text.replace("```", "") for id_, text in self.texts.items()})
 
     def render(self, task):
-        return [1], [2]
+        return [1], [2], None
 
 
 def make(path, skills, word="", interval=10**6, **raft):

@@ -74,7 +74,7 @@ def choose_tasks(tasks: Sequence[Task], held_out: Sequence[Task], left_out: Coun
             left_out["it is for evaluation only"] += 1
         elif not task.has_checks:
             left_out["it has no tests"] += 1
-        elif task.images or any(turn.role != "system" for turn in task.before):
+        elif task.images or any(turn.role != "system" for turn in task.conversation[:-1]):
             left_out["it has images or earlier turns"] += 1
         else:
             chosen.append(name_function(task))

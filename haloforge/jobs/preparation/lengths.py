@@ -50,7 +50,13 @@ def check_lengths(
     Args:
         forms: how each prompt is rendered, if not in the usual way.
     """
-    from haloforge.model.rendering import count_prompt_tokens, load_tokenizer, render_prompt, warn_of_unused_variables
+    from haloforge.model.rendering import (
+        count_prompt_tokens,
+        load_tokenizer,
+        render_task,
+        warn_of_unshown_schemas,
+        warn_of_unused_variables,
+    )
 
     generation = config.generation
     model_context = read_context_length(base_dir)
@@ -65,6 +71,7 @@ def check_lengths(
         require_vision_model(base_dir)
     tokenizer = load_tokenizer(base_dir, config.model.trust_remote_code, config.model.template)
     warn_of_unused_variables(tokenizer, config.model.chat_template_kwargs)
+    warn_of_unshown_schemas(tokenizer, (task.tool_use for task in tasks))
 
     room = limit - 1 - generation.max_new_tokens if limit else None
     if room is not None and room < 1:
@@ -90,10 +97,7 @@ def check_lengths(
                 "shorten or remove them, lower generation.max_new_tokens or raise generation.max_model_len"
             )
 
-    first_prompt = tasks[0]
-    ids = render_prompt(
-        tokenizer, first_prompt.text, generation.system_prompt, first_prompt.before, forms[0], len(first_prompt.images)
-    )
+    ids = render_task(tokenizer, tasks[0], generation.system_prompt, forms[0])
     example = tokenizer.decode(ids, clean_up_tokenization_spaces=False)
     sizes = PromptSizes(len(lengths), sum(lengths) // len(lengths), has_images)
     return RenderedPrompt(str(example), lengths[0], max(lengths), sizes)

@@ -12,7 +12,7 @@ from haloforge.judge.judge import Judge
 from haloforge.judge.verifiers.custom import names_users_own
 from haloforge.judge.verifiers.functions import gets_messages
 from haloforge.judge.verifiers.reward_digest import TRL_FORM
-from haloforge.model.rendering import load_tokenizer, render_prompt
+from haloforge.model.rendering import load_tokenizer, render_task
 from haloforge.model.trl_form import explain_difference
 from haloforge.run.verifier_settings import build_verifier_arguments
 
@@ -52,8 +52,7 @@ def warn_of_trl_form(config: RaftConfig, base_dir: str, task: Task) -> None:
         return
 
     tokenizer = load_tokenizer(base_dir, config.model.trust_remote_code, config.model.template)
-    system_prompt = config.generation.system_prompt
-    prompt_ids = render_prompt(tokenizer, task.text, system_prompt, task.before, task.form, len(task.images))
+    prompt_ids = render_task(tokenizer, task, config.generation.system_prompt, task.form)
     difference = explain_difference(tokenizer, prompt_ids, gets_messages(task, arguments.get("chat")))
     if difference:
         log.warning(

@@ -25,7 +25,7 @@ from haloforge.jobs.preparation.references import ReferenceAnswers, collect_refe
 from haloforge.jobs.preparation.replay import read_replay_examples
 from haloforge.jobs.preparation.split import add_missing_groups, find_unused, separate_validation
 from haloforge.jobs.preparation.start import find_start, require_method, use_trained_prompt_format, warn_of_limits
-from haloforge.jobs.preparation.tasks import choose_tasks, make_bad_rows
+from haloforge.jobs.preparation.tasks import choose_tasks, digest_schemas, keep_stored_prompts, make_bad_rows
 from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row, name_function
@@ -124,7 +124,7 @@ class PreparedRun:
         reward_digest = digest_own_reward(config)
         if reward_digest:
             digests["reward_digest"] = reward_digest
-        return select_identity(config) | digests
+        return select_identity(config) | digests | digest_schemas(task.tool_use for task in self.every_task)
 
     def matches_stored_tasks(self, stored_identity: Mapping[str, Any]) -> bool:
         """Whether the run was started with exactly these prompts. If so, it keeps them despite any newer filter."""
@@ -189,6 +189,7 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     require_method(config, start)
     warn_of_limits(config, start)
     prepared = PreparedRun(output, tasks, held_out, start, control_of, languages=languages, split=split)
+    prepared = prepared.with_groups(lambda group: keep_stored_prompts(group, stored_identity))
 
     # Leave out the tasks that cannot be verified.
     prepared = _drop_unverifiable(prepared, config, bad_rows)

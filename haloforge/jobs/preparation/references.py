@@ -6,20 +6,23 @@ import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from itertools import takewhile
 from typing import Any
 
 from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Task
+from haloforge.core.records import Task, Turn
 from haloforge.judge.answers.extract import find_fenced_blocks, parse_language
 from haloforge.judge.answers.turns import shows_thought
 from haloforge.judge.tasks.files import read_rows
-from haloforge.judge.tasks.messages import parse_turns
+from haloforge.judge.tasks.messages import parse_turns, split_tool_turns
 from haloforge.judge.tasks.places import write_reference_answer
-from haloforge.judge.tasks.prompts import add_solution
+from haloforge.judge.tasks.prompts import add_solution, split_reference
 from haloforge.model.checkpoint import StartPoint
-from haloforge.model.rendering import load_tokenizer, render_example
+from haloforge.model.rendering import load_tokenizer, render_example, render_task
+from haloforge.model.tool_results import ResultEncoder
+from haloforge.run.loop.sources.references import RenderedReference
 from haloforge.trainer.sft_rows import SftRow
 
 log = logging.getLogger("haloforge")
@@ -35,6 +38,8 @@ class ReferenceAnswers:
     model_dir: str
     bare_texts: Mapping[str, str] = field(default_factory=dict)
     """The unfenced versions of the answers to which haloforge added a Markdown fence."""
+    tool_turns: Mapping[str, tuple[Turn, ...]] = field(default_factory=dict)
+    """The calls and results before the answers that end an episode."""
 
     @cached_property
     def without_fences(self) -> ReferenceAnswers:
@@ -44,12 +49,40 @@ class ReferenceAnswers:
     def _tokenizer(self) -> Any:
         return load_tokenizer(self.model_dir, self.config.model.trust_remote_code, self.config.model.template)
 
-    def render(self, task: Task) -> tuple[list[int], list[int]]:
-        """Return the tokens of prompt and answer. Raises BadInput if the chat template cannot render its reasoning."""
+    @cached_property
+    def _results(self) -> ResultEncoder:
+        return ResultEncoder(self.model_dir, self.config.model)
+
+    def render(self, task: Task) -> RenderedReference:
+        """Raises BadInput if the chat template cannot render the reference's reasoning or tool calls."""
         text = self.texts[task.id]
+        if self.tool_turns.get(task.id):
+            return self._render_episode(task, (*self.tool_turns[task.id], Turn("assistant", text)))
+
         system_prompt = self.config.generation.system_prompt
         row = SftRow(task.text, text, task.before, replace(task, asked_as="quoted").form).convert(task.asked_as)
-        return render_example(self._tokenizer, task.text, row.completion, system_prompt, task.before, row.form)
+        prompt_ids, answer_ids = render_example(
+            self._tokenizer, task.text, row.completion, system_prompt, task.before, row.form, task.tool_use
+        )
+        return RenderedReference(prompt_ids, answer_ids)
+
+    def _render_episode(self, task: Task, turns: tuple[Turn, ...]) -> RenderedReference:
+        """Append turn after turn, as sampling does, so that the tokens are those that the model could have written."""
+        system_prompt = self.config.generation.system_prompt
+        ids: list[int] = []
+        mask: list[int] = []
+        for number, turn in enumerate(turns):
+            if turn.role != "assistant":
+                continue
+            so_far = replace(task.tool_use, turns=task.tool_use.turns + turns[:number])
+            _, own_ids = render_example(
+                self._tokenizer, task.text, turn.text, system_prompt, task.before, None, so_far, turn.calls
+            )
+            results = list(takewhile(lambda later: later.role == "tool", turns[number + 1 :]))
+            result_ids = self._results.encode(results) if results else []
+            ids += own_ids + result_ids
+            mask += [1] * len(own_ids) + [0] * len(result_ids)
+        return RenderedReference(render_task(self._tokenizer, task, system_prompt), ids, tuple(mask))
 
 
 def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str, Task]) -> ReferenceAnswers | None:
@@ -68,16 +101,22 @@ def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str
     usable = {id_: add_solution(task) for id_, task in tasks.items() if _can_pass(task) and not task.images}
     from_teacher = _read_teacher_answers(raft.teacher_answers, usable) if raft.teacher_answers else {}
     with_reference = {id_: task for id_, task in usable.items() if task.reference and id_ not in from_teacher}
-    texts = {id_: _write_answer(task, has_fence=True) for id_, task in with_reference.items()} | from_teacher
+    texts = {id_: _write_answer(task, has_fence=True) for id_, task in with_reference.items()}
+    tool_turns = {id_: task.reference_turns for id_, task in with_reference.items()}
+    for id_, (text, turns) in from_teacher.items():
+        texts[id_] = text
+        tool_turns[id_] = turns
     bare_texts = {id_: _write_answer(task, has_fence=False) for id_, task in with_reference.items()}
     if not texts and raft.references is True:
         log.warning("raft.references has no effect, because no training task has both tests and a reference")
 
-    references = ReferenceAnswers(texts, config, start.base_dir, bare_texts)
+    references = ReferenceAnswers(texts, config, start.base_dir, bare_texts, tool_turns)
+
+    # Fail early if the chat template cannot render reasoning or tool calls.
     reasoning_id = next((id_ for id_, text in texts.items() if shows_thought(text)), None)
-    if reasoning_id:
-        # fail early if the chat template cannot render reasoning
-        references.render(tasks[reasoning_id])
+    episode_id = next((id_ for id_, turns in tool_turns.items() if turns), None)
+    for id_ in filter(None, (reasoning_id, episode_id)):
+        references.render(tasks[id_])
     return references if texts else None
 
 
@@ -91,7 +130,12 @@ def _write_answer(task: Task, has_fence: bool) -> str:
     if task.place:
         return write_reference_answer(replace(task, asked_as="quoted"))
     code = str(task.reference).replace("\r\n", "\n").strip("\n").rstrip()
-    if task.solution or shows_thought(code) or find_fenced_blocks(code, parse_language(task.language)):
+    if (
+        task.solution
+        or task.reference_turns
+        or shows_thought(code)
+        or find_fenced_blocks(code, parse_language(task.language))
+    ):
         return code  # a worked solution in words, or a whole answer already
 
     last_line = task.text.rstrip().rpartition("\n")[2]
@@ -104,14 +148,18 @@ def _write_answer(task: Task, has_fence: bool) -> str:
     return f"```{language}\n{code}\n```" if has_fence else code
 
 
-def _read_teacher_answers(name: str, tasks: Mapping[str, Task]) -> dict[str, str]:
-    answers: dict[str, str] = {}
+def _read_teacher_answers(name: str, tasks: Mapping[str, Task]) -> dict[str, tuple[str, tuple[Turn, ...]]]:
+    """Return each task's answer, with the calls and results that lead to it."""
+    answers = {}
     for place, row in read_rows(paths.find_input(name, "raft.teacher_answers"), "raft.teacher_answers"):
         if not (row.get("id") and row.get("messages")):
             raise BadInput(f"{name}, {place}: expected a row of `haloforge data answer`, with id and messages")
         id_ = str(row["id"])
         if id_ in tasks:
-            answers[id_] = parse_turns(row["messages"], "messages")[-1].text
+            *earlier, answer = parse_turns(row["messages"], "messages")
+            _, tool_turns = split_tool_turns(earlier)
+            own_turns = tool_turns[len(tasks[id_].tool_use.turns) :]
+            answers[id_] = split_reference([*own_turns, answer])
     if not answers:
         raise BadInput(f"raft.teacher_answers is {name}, but none of its rows has the id of a training task")
     return answers

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -18,11 +18,13 @@ from haloforge.hardware.packages import require_packages
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.replay import mix_in_replay
 from haloforge.jobs.preparation.start import require_method, warn_of_limits
+from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, digest_schemas
+from haloforge.judge.tasks.messages import format_messages
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_context_length
 from haloforge.model.project_form import decide_form
 from haloforge.model.prompt_format import inherit_prompt_format
-from haloforge.model.rendering import load_tokenizer, render_example, warn_of_unused_variables
+from haloforge.model.rendering import load_tokenizer, render_example, warn_of_unshown_schemas, warn_of_unused_variables
 from haloforge.run.reports.tracking import require_trackers
 from haloforge.trainer.sft import count_long_rows
 from haloforge.trainer.sft_rows import SftRow, read_sft_rows
@@ -47,20 +49,23 @@ class PreparedSft:
 
     def identity(self, config: SftConfig) -> dict[str, Any]:
         """What must stay the same if this training is resumed."""
-        # Rows without earlier turns are hashed as pairs, so that digests from before multi-turn rows stay valid.
-        parts = [
-            (row.prompt, row.completion, row.before) if row.before else (row.prompt, row.completion)
-            for row in self.rows
-        ]
-        data = hashlib.sha256(repr(parts).encode()).hexdigest()[:16]
-        return {**schema.select_sft_identity(config), "start_digest": self.start.digest, "data_digest": data}
+        data = hashlib.sha256(repr([_select_hashed(row) for row in self.rows]).encode()).hexdigest()[:16]
+        identity = {**schema.select_sft_identity(config), "start_digest": self.start.digest, "data_digest": data}
+        return identity | digest_schemas(row.tool_use for row in self.rows)
 
 
-def prepare_sft(config: SftConfig, is_resumed: bool = False) -> PreparedSft:
+def _select_hashed(row: SftRow) -> object:
+    """Hash no more than a row has, so that the digests of earlier releases stay valid."""
+    if any(turn.calls for turn in row.turns):
+        return format_messages(row.turns)
+    return (row.prompt, row.completion, row.before) if row.before else (row.prompt, row.completion)
+
+
+def prepare_sft(config: SftConfig, stored_identity: Mapping[str, Any] | None = None) -> PreparedSft:
     """Read and check the inputs. Raises BadInput or MissingTool.
 
     Args:
-        is_resumed: the config has the prompt format that the training began with, so none is inherited.
+        stored_identity: that of a resumed training. Its config has the prompt format already, so none is inherited.
     """
     require_packages("ray", "torch", "transformers", "peft", "trl", "tensorboard")
     require_trackers(config)
@@ -79,10 +84,12 @@ def prepare_sft(config: SftConfig, is_resumed: bool = False) -> PreparedSft:
     warn_of_limits(config, start)
     check_lora_settings(config, start)
 
-    if not is_resumed:
+    if not stored_identity:
         config = inherit_prompt_format(config, start)
     config = decide_form(config, start, any(row.form.prefill for row in rows))
     rows = [row.convert(config.generation.project_form) for row in mix_in_replay(rows, config)]
+    if stored_identity and SCHEMAS_KEY not in stored_identity:
+        rows = [row.with_schemas(()) for row in rows]
 
     tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
     warn_of_long_rows(tokenizer, rows, config, config.data.max_seq_length or read_context_length(start.base_dir))
@@ -127,17 +134,20 @@ def render_first_question(tokenizer: Any, rows: Sequence[SftRow], config: SftCon
     row_by_kind: dict[tuple[tuple[str, ...], bool], SftRow] = {}
     for row in rows:
         if row.prompt is not None:
-            roles = tuple(turn.role for turn in row.before)
+            roles = tuple("call" if turn.calls else turn.role for turn in row.turns)
             has_reasoning = "</think>" in row.completion
             row_by_kind.setdefault((roles, has_reasoning), row)
     if not row_by_kind:
         return None
 
     warn_of_unused_variables(tokenizer, config.model.chat_template_kwargs)
+    warn_of_unshown_schemas(tokenizer, (row.tool_use for row in rows))
     system_prompt = config.generation.system_prompt
     prompts = []
     for row in row_by_kind.values():
-        tokens, _ = render_example(tokenizer, row.prompt or "", row.completion, system_prompt, row.before, row.form)
+        tokens, _ = render_example(
+            tokenizer, row.prompt or "", row.completion, system_prompt, row.before, row.form, row.tool_use, row.calls
+        )
         prompts.append(tokens)
 
     first = prompts[0]

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import hashlib
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -13,7 +14,7 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
 from haloforge.core.launch import suggest_upload
-from haloforge.core.records import Task, Turn
+from haloforge.core.records import Task, ToolUse, Turn
 from haloforge.core.texts import read_text
 from haloforge.data.grouping import write_question
 from haloforge.data.overlap import find_leaks
@@ -31,6 +32,23 @@ from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.sft_rows import read_sft_rows
 
 log = logging.getLogger("haloforge")
+
+SCHEMAS_KEY = "tools_digest"
+"""In a stored identity if the model is shown functions. Without it, a resumed job shows none: earlier releases ignored
+the column `tools`, and their jobs keep their prompts."""
+
+
+def digest_schemas(tool_uses: Iterable[ToolUse]) -> dict[str, str]:
+    """Return what the functions that the model is shown add to a job's identity."""
+    distinct = sorted({tool_use.schemas for tool_use in tool_uses} - {()})
+    return {SCHEMAS_KEY: hashlib.sha256(repr(distinct).encode()).hexdigest()[:16]} if distinct else {}
+
+
+def keep_stored_prompts(tasks: dict[str, Task], stored_identity: Mapping[str, Any]) -> dict[str, Task]:
+    """Return the tasks without their functions, if they belong to a stored job that has not shown any."""
+    if not stored_identity or SCHEMAS_KEY in stored_identity:
+        return tasks
+    return {id_: task.with_schemas(()) for id_, task in tasks.items()}
 
 
 def read_tasks(
@@ -193,7 +211,10 @@ def read_few_shot(path: Path) -> tuple[Turn, ...]:
         for row in read_sft_rows(path):
             if row.prompt is None:
                 raise BadInput(f"generation.few_shot: a row of {path} has no question; expected prompt and completion")
-            turns += [*row.before, Turn("user", row.prompt), Turn("assistant", row.completion)]
+            if not row.calls:  # the row of the answer after it has the calls too
+                turns += row.turns
+        if not turns:
+            raise BadInput(f"generation.few_shot: {path} has only tool calls; end each example with an answer")
         return tuple(turns)
     text = read_text(path, "few-shot context").strip()
     if not text:

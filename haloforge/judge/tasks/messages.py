@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Turn
+from haloforge.core.long_numbers import to_json
+from haloforge.core.records import ToolCall, Turn
 from haloforge.judge.tasks.files import shorten
+from haloforge.judge.tasks.tool_use import format_call, parse_calls
 
+_CALLERS = ("function_call", "tool_call")
+"""In ShareGPT's form, these speakers are the assistant, and their text is its calls as JSON."""
 _ROLES = {
     **dict.fromkeys(("system", "developer"), "system"),
     **dict.fromkeys(("user", "human", "prompter"), "user"),
-    **dict.fromkeys(("assistant", "gpt", "chatgpt", "model", "bot", "ai"), "assistant"),
+    **dict.fromkeys(("assistant", "gpt", "chatgpt", "model", "bot", "ai", *_CALLERS), "assistant"),
+    **dict.fromkeys(("tool", "function", "observation", "tool_response", "ipython"), "tool"),
 }
 """Maps each common name of a speaker to its role in chat templates."""
 
@@ -45,11 +51,44 @@ def parse_turns(value: Any, name: str) -> tuple[Turn, ...]:
     """Parse the messages of the field `name`: {role, content} or {from, value} each.
 
     Raises:
-        BadInput: the value is not a list of messages, or a message has something other than text.
+        BadInput: the value is not a list of messages, a message has something other than text and tool
+            calls, or a result answers no call.
     """
     if not is_conversation(value):
         raise BadInput(f'{name} is {shorten(value)}; expected a list of messages, each with "role" and "content"')
-    return tuple(_parse_turn(message, f"{name}, message {number}") for number, message in enumerate(value, start=1))
+
+    turns: list[Turn] = []
+    open_calls: list[ToolCall] = []
+    for number, message in enumerate(value, start=1):
+        where = f"{name}, message {number}"
+        turn = _parse_turn(message, where)
+        if turn.role == "tool":
+            turn = _link_result(turn, open_calls, where)
+        elif turns and turns[-1].role == turn.role:  # parallel calls may have a message each
+            open_calls += turn.calls
+        else:
+            open_calls = list(turn.calls)
+        turns.append(turn)
+    return tuple(turns)
+
+
+def _link_result(result: Turn, open_calls: list[ToolCall], where: str) -> Turn:
+    """Give a result the name and id of its call, which is the one with its id, or else the first without a result."""
+    if not open_calls:
+        raise BadInput(f'{where} is the result of a tool, but answers no call; expected "tool_calls" before it')
+    call = next((call for call in open_calls if call.id == result.call_id), open_calls[0])
+
+    # ShareGPT has one observation for all calls of a turn, and others may have several for one.
+    if len(open_calls) > 1:
+        open_calls.remove(call)
+    return replace(result, tool_name=call.name, call_id=call.id)
+
+
+def split_tool_turns(turns: Sequence[Turn]) -> tuple[tuple[Turn, ...], tuple[Turn, ...]]:
+    """Split a prompt that ends with a tool's result after the user's last message. Any other has no second part."""
+    questions = [number for number, turn in enumerate(turns) if turn.role == "user"]
+    end = questions[-1] + 1 if questions and turns[-1].role == "tool" else len(turns)
+    return tuple(turns[:end]), tuple(turns[end:])
 
 
 def read_weight(message: Mapping[str, Any]) -> float:
@@ -90,19 +129,39 @@ def _parse_turn(message: Mapping[str, Any], where: str) -> Turn:
     speaker = message.get("role", message.get("from"))
     role = _ROLES.get(str(speaker).lower())
     if role is None:
-        raise BadInput(f"{where}: role is {shorten(speaker)}; expected system, user or assistant")
-    if message.get("tool_calls") or message.get("function_call"):
-        raise BadInput(f"{where} calls a tool; only messages of text are supported")
+        raise BadInput(f"{where}: role is {shorten(speaker)}; expected system, user, assistant or tool")
 
     content = message.get("content", message.get("value", message.get("text")))
     thought = next((message[name] for name in THOUGHT_FIELDS if message.get(name)), None)
+    written_calls = message.get("tool_calls") or message.get("function_call")
+    if str(speaker).lower() in _CALLERS:
+        return _parse_caller(content, where)
+    if written_calls and role != "assistant":
+        raise BadInput(f"{where} calls a tool, but its role is {shorten(speaker)}; expected assistant")
+    if written_calls and content is None:
+        content = ""
+
+    # A tool may return any JSON value.
+    is_in_parts = isinstance(content, list) and all(map(_is_text, content))
+    if role == "tool" and content is not None and not isinstance(content, str) and not (content and is_in_parts):
+        content = to_json(content, ensure_ascii=False, default=str)
     if isinstance(content, list):
         content, thought_of_parts = _join_parts(content, where)
         thought = thought or thought_of_parts
 
     if not isinstance(content, str):
         raise BadInput(f"{where}: content is {shorten(content)}; expected a text")
-    return Turn(role, add_thought(content, thought) if role == "assistant" else content)
+    if role == "assistant":
+        return Turn(role, add_thought(content, thought), parse_calls(written_calls or [], where))
+    return Turn(role, content, call_id=str(message.get("tool_call_id") or "") if role == "tool" else "")
+
+
+def _parse_caller(content: Any, where: str) -> Turn:
+    """Parse a ShareGPT message whose text is one call or a list of them, possibly after a thought."""
+    thought = ""
+    if isinstance(content, str) and content.lstrip().startswith("<think>"):
+        thought, _, content = content.partition("</think>")
+    return Turn("assistant", add_thought("", thought), parse_calls(content, where))
 
 
 def _join_parts(parts: list[Any], where: str) -> tuple[str, str]:
@@ -124,6 +183,26 @@ def _is_text(part: Any) -> bool:
     return isinstance(part, Mapping) and isinstance(part.get("text"), str)
 
 
-def format_messages(turns: Iterable[Turn]) -> list[dict[str, str]]:
+def format_messages(turns: Iterable[Turn]) -> list[dict[str, Any]]:
     """Return the messages as a chat template takes them."""
-    return [{"role": turn.role, "content": turn.text} for turn in turns]
+    messages = []
+    for turn in turns:
+        calls = [format_call(call) for call in turn.calls]
+        optional = {"tool_calls": calls, "name": turn.tool_name, "tool_call_id": turn.call_id}
+        messages.append({"role": turn.role, "content": turn.text} | {k: v for k, v in optional.items() if v})
+    return messages
+
+
+def format_server_messages(turns: Iterable[Turn]) -> list[dict[str, Any]]:
+    """Return the messages as OpenAI's protocol wants them: each call has an id, and its arguments as a text."""
+    messages = format_messages(turns)
+    call_ids: list[str] = []
+    for number, message in enumerate(messages):
+        if "tool_calls" in message:
+            for index, call in enumerate(message["tool_calls"]):
+                call.setdefault("id", f"c{number:05}{index:03}")  # Mistral wants nine letters or digits
+                call["function"]["arguments"] = to_json(call["function"]["arguments"], ensure_ascii=False)
+            call_ids = [call["id"] for call in message["tool_calls"]]
+        elif message["role"] == "tool":
+            message.setdefault("tool_call_id", call_ids.pop(0) if len(call_ids) > 1 else call_ids[0])
+    return messages

@@ -106,13 +106,14 @@ def _is_messages(value: Any) -> bool:
 
 def _read_messages(messages: list[dict[str, Any]]) -> str:
     """Return the assistant's answer, with its tool calls written as a chat template would write them."""
-    turns = [_read_content(message) + _format_calls(message) for message in messages if message["role"] == "assistant"]
+    turns = [_read_content(message) + format_calls(message) for message in messages if message["role"] == "assistant"]
     if len(turns) == 1:
         return turns[0]
     return choose_final_turn([remove_thoughts(turn) for turn in turns])
 
 
-def _format_calls(message: dict[str, Any]) -> str:
+def format_calls(message: dict[str, Any]) -> str:
+    """Write a message's tool calls as text, between the tags that most chat templates use."""
     calls = message.get("tool_calls") or []
     if not calls and message.get("function_call"):  # OpenAI's older form
         calls = [message["function_call"]]

@@ -15,10 +15,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Literal
+from typing import Literal
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import MIN_CPU_S, REWARD_KIND, Origin, Task, Turn
+from haloforge.core.records import MIN_CPU_S, REWARD_KIND, Origin, Task, ToolUse, Turn
 from haloforge.judge.languages.sql import rows as sql_rows
 from haloforge.judge.profiles import PROFILES
 from haloforge.judge.tasks import checks, compare, fields, final_answers, image_files, places, shapes
@@ -26,12 +26,19 @@ from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.files import Row, parse_structure, read_rows
 from haloforge.judge.tasks.folders import read_folder
 from haloforge.judge.tasks.line_repairs import REPAIR_FIELDS, parse_repair
-from haloforge.judge.tasks.messages import CONVERSATION_FIELDS, ends_with_answer, is_conversation, parse_turns
+from haloforge.judge.tasks.messages import (
+    CONVERSATION_FIELDS,
+    ends_with_answer,
+    is_conversation,
+    parse_turns,
+    split_tool_turns,
+)
 from haloforge.judge.tasks.plain import convert_types, drop_table_nulls, make_plain_row
 from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows
 from haloforge.judge.tasks.shapes.common import add_starter
 from haloforge.judge.tasks.shapes.image_questions import name_images, read_question
 from haloforge.judge.tasks.templates import END_MARKS, unwrap_prompt
+from haloforge.judge.tasks.tool_use import parse_schemas
 from haloforge.judge.tasks.unread_tests import UnreadTests, find_own_name
 from haloforge.judge.tasks.writing import OWN_FIELDS, compute_content_digest
 from haloforge.judge.tasks.writing import format_placeless_row as format_placeless_row
@@ -269,7 +276,7 @@ def _parse_question_only(row: Row, folder: Path, tests_kind: str) -> Task:
         question = next((prompt_row[name] for name in _QUESTION_FIELDS if isinstance(prompt_row.get(name), str)), "")
         prompt_row = prompt_row | {"prompt": question}
 
-    text, before = _parse_question(prompt_row)
+    text, before, tool_use = _parse_question(prompt_row)
     images = image_files.parse_images(prompt_row, folder)
     task = Task(
         id=fields.read_name(prompt_row, "id", "task_id") or "",
@@ -279,6 +286,7 @@ def _parse_question_only(row: Row, folder: Path, tests_kind: str) -> Task:
         few_shot=_parse_few_shot({"few_shot": prompt_row.get("few_shot")}),
         images=images,
         metadata=dict(row),
+        tool_use=tool_use,
     )
     return task if task.id else replace(task, id=compute_content_digest(task))
 
@@ -288,7 +296,8 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
     original_row = row
     row = shapes.translate_row(row, shape)
     cflags = fields.read_text_field(row, "cflags")
-    text, before = _parse_question(row)
+    text, before, tool_use = _parse_question(row)
+    reference, reference_turns = _parse_reference(row)
 
     images = image_files.parse_images(row, folder)
     solution = image_files.parse_solution(row) if images else None
@@ -321,7 +330,9 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
         validator_flags=fields.read_text_field(row, "validator_flags"),
         cflags=cflags,
         checker=checks.parse_checker(row),
-        reference=fields.read_text_field(row, "reference", "canonical_solution") or None,
+        reference=reference,
+        reference_turns=reference_turns,
+        tool_use=tool_use,
         in_process=fields.read_bool_field(row, "in_process"),
         before=before,
         few_shot=_parse_few_shot(row),
@@ -373,12 +384,34 @@ def _parse_few_shot(row: Row) -> tuple[Turn, ...]:
     return (Turn("user", text),) if text and text.strip() else ()
 
 
-def _parse_question(row: Row) -> tuple[str, tuple[Any, ...]]:
-    """Return the prompt, and the messages before it."""
+def _parse_reference(row: Row) -> tuple[str | None, tuple[Turn, ...]]:
+    """Return the reference solution and, if it is a list of messages, the calls and results that lead to it."""
+    if not is_conversation(row.get("reference")):
+        return fields.read_text_field(row, "reference", "canonical_solution") or None, ()
+    return split_reference(parse_turns(row["reference"], "reference"))
+
+
+def split_reference(turns: Sequence[Turn]) -> tuple[str, tuple[Turn, ...]]:
+    """Split the messages of a reference episode into its answer and the turns before. Raises BadInput."""
+    kinds = " ".join("call" if turn.calls else turn.role for turn in turns)
+    if not re.fullmatch("(call (tool )+)*assistant", kinds):
+        raise BadInput(
+            f"the reference has the messages {', '.join(turn.role for turn in turns)}; expected the assistant's tool "
+            "calls, each turn followed by its results, and then its answer"
+        )
+    return turns[-1].text, tuple(turns[:-1])
+
+
+def _parse_question(row: Row) -> tuple[str, tuple[Turn, ...], ToolUse]:
+    """Return the user's last message, the messages before it, and what tools add to them."""
+    tool_turns: tuple[Turn, ...] = ()
     if isinstance(row.get("prompt"), list):
-        turns = parse_turns(row["prompt"], "prompt")
+        turns, tool_turns = split_tool_turns(parse_turns(row["prompt"], "prompt"))
         if turns[-1].role != "user":
-            raise BadInput(f"the last message of prompt is of role {turns[-1].role}; expected one of the user's")
+            raise BadInput(
+                f"the last message of prompt is of role {turns[-1].role}; expected one of the user's, or a tool's "
+                "result after it"
+            )
     else:
         turns = (Turn("user", fields.read_text_field(row, "prompt", "text") or ""),)
 
@@ -387,10 +420,11 @@ def _parse_question(row: Row) -> tuple[str, tuple[Any, ...]]:
     if unwrapped:
         turns = (*turns[:-1], *unwrapped)
 
+    tool_use = ToolUse(parse_schemas(row), tool_turns)
     *before, last = turns
     if last.role == "assistant" and before:  # a prefill; its thought marks are left to the model's own template
         prefill = re.sub(r"</?think>", "", last.text).lstrip()
         question = before.pop().text
         text = f"{question}\n\n{prefill}" if prefill else question
-        return text, tuple(before)
-    return last.text, tuple(before)
+        return text, tuple(before), tool_use
+    return last.text, tuple(before), tool_use

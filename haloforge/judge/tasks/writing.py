@@ -9,7 +9,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 
 from haloforge.core.files import format_json_line, replace_file
-from haloforge.core.records import Task
+from haloforge.core.records import Task, Turn
 from haloforge.judge.languages.sql import rows as sql_rows
 from haloforge.judge.tasks import checks, image_files, places
 from haloforge.judge.tasks.files import Row
@@ -27,8 +27,8 @@ OWN_FIELDS = (
 def format_prompt_row(task: Task) -> Row:
     """Return the row that `parse_prompt` reads back as an equal Task. Empty fields are left out."""
     row: Row = {"id": task.id, "prompt": task.text}
-    if task.before:
-        row["prompt"] = [*format_messages(task.before), {"role": "user", "content": task.text}]
+    if len(task.conversation) > 1:
+        row["prompt"] = format_messages(task.conversation)
     if task.few_shot:
         row["help"] = format_messages(task.few_shot)  # the old name, which digests in run folders depend on
 
@@ -50,6 +50,8 @@ def format_prompt_row(task: Task) -> Row:
         value = getattr(task, name)
         if value is not None:
             row[name] = value
+    if task.reference_turns:
+        row["reference"] = format_messages((*task.reference_turns, Turn("assistant", task.reference or "")))
     if task.graded_as:
         row["graded_as"] = task.graded_as
     if task.in_process:

@@ -50,7 +50,7 @@ def serialise_deciding_fields(task: Task) -> bytes:
 
 # Fields that do not affect a verdict, or that `serialise_deciding_fields` converts separately.
 _EXCLUDED_FIELDS = (
-    "id", "metadata", "origin", "before", "few_shot", "images", "asked_as",
+    "id", "metadata", "origin", "before", "few_shot", "images", "asked_as", "tool_use", "reference_turns",
     "solution", "place", "graded_as", "database", "repair",
 )  # fmt: skip
 _DECIDING_FIELDS = [field.name for field in dataclasses.fields(Task) if field.name not in _EXCLUDED_FIELDS]

@@ -185,7 +185,7 @@ def _make_trl_keywords(answers: Sequence[Answer], is_chat: bool, logged: list[di
     prompt = task.metadata.get("prompt") or task.text
     if is_chat:
         if not isinstance(prompt, list):
-            prompt = [*format_messages(task.before), {"role": "user", "content": task.text}]
+            prompt = format_messages(task.conversation)
         keywords["completions"] = [[deepcopy(_read_completion(answer).message)] for answer in answers]
     else:
         prompt = prompt if isinstance(prompt, str) else task.text

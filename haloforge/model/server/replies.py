@@ -47,6 +47,8 @@ class Reply:
     """The time from request to reply, without failed attempts and waits."""
     model: str = ""
     """The model that has answered, if the server says so."""
+    calls: tuple[Any, ...] = ()
+    """The message's `tool_calls`, as the server sent them."""
 
     def __post_init__(self) -> None:
         for name in ("text", "thought"):  # JSON can hold a lone surrogate, which UTF-8 files cannot
@@ -79,7 +81,10 @@ def parse_completion(body: Mapping[str, Any]) -> Reply:
     reasoning_tokens = unlisted_tokens or (usage.get("completion_tokens_details") or {}).get("reasoning_tokens")
 
     reason = choice.get("finish_reason")
+    calls = tuple(message.get("tool_calls") or ())
     error = DECLINED if message.get("refusal") else classify_failure(text, reason)
+    if calls and error == EMPTY:
+        error = None
     has_generated = reason or tokens_out or thought
     if choice.get("error") or (error == EMPTY and not has_generated):
         error = FAILED
@@ -88,7 +93,14 @@ def parse_completion(body: Mapping[str, Any]) -> Reply:
     has_thought = bool(str(thought).strip() or reasoning_tokens or ends_in_thought or shows_thought(text))
     model = str(body.get("model") or "")
     return Reply(
-        text, tokens_in, tokens_out + unlisted_tokens, error, thought=str(thought), has_thought=has_thought, model=model
+        text,
+        tokens_in,
+        tokens_out + unlisted_tokens,
+        error,
+        thought=str(thought),
+        has_thought=has_thought,
+        model=model,
+        calls=calls,
     )
 
 

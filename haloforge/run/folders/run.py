@@ -261,7 +261,7 @@ def make_sample_row(sample: Sample, prompt_text: str) -> dict[str, Any]:
     row = _read_fields(sample)
     row["completion"] = row.pop("text")
     row["seen"] = sample.seen and dataclasses.asdict(sample.seen)
-    for name in ("seen", "bare_prompt_token_ids", "logprobs"):
+    for name in ("seen", "bare_prompt_token_ids", "logprobs", "loss_mask"):
         if row[name] is None:
             del row[name]
     if sample.logprobs is None:
@@ -274,7 +274,7 @@ def parse_sample_row(row: dict[str, Any]) -> Sample:
     fields["text"] = row["completion"]
     fields["prompt_token_ids"] = tuple(row["prompt_token_ids"])
     fields["token_ids"] = tuple(row["token_ids"])
-    fields |= {name: tuple(row[name]) for name in ("bare_prompt_token_ids", "logprobs") if row.get(name)}
+    fields |= {name: tuple(row[name]) for name in ("bare_prompt_token_ids", "logprobs", "loss_mask") if row.get(name)}
     if seen := row.get("seen"):
         fields["seen"] = Seen(tuple(ImageFile(**image) for image in seen["images"]), tuple(seen["token_ids"]))
     return Sample(**fields)

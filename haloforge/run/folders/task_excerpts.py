@@ -69,9 +69,10 @@ def _list_parts(task: Task) -> Iterator[tuple[str, str | None]]:
     yield "Images", "\n".join(Path(image.path).name for image in task.images)
     for title, turns in (
         ("Before the prompt", task.before),
+        ("After the prompt", task.tool_use.turns),
         ("Few-shot context, which training leaves out", task.few_shot),
     ):
-        yield title, "\n\n".join(f"{turn.role}: {turn.text}" for turn in turns)
+        yield title, "\n\n".join(f"{turn.role}: {turn.text_with_calls}" for turn in turns)
 
 
 def _shorten(text: str, max_characters: int) -> str:

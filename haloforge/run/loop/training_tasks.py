@@ -124,4 +124,5 @@ def make_training_example(sample: Sample, weight: float = 1.0) -> TrainingExampl
         logprobs=sample.logprobs or (),
         temperature=sample.logprobs_temperature,
         task_id=sample.prompt_id,
+        loss_mask=sample.loss_mask,
     )

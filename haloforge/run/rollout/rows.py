@@ -78,7 +78,7 @@ def _shrink_sample(sample: Sample) -> Sample:
     So a range of that length stands in for the tokens, and a digest for the text.
     """
     placeholder_ids = cast(tuple[int, ...], range(len(sample.token_ids)))
-    emptied = replace(sample, prompt_token_ids=(), seen=None, bare_prompt_token_ids=None, logprobs=None)
+    emptied = replace(sample, prompt_token_ids=(), seen=None, bare_prompt_token_ids=None, logprobs=None, loss_mask=None)
     return replace(emptied, text=_digest(sample.text), token_ids=placeholder_ids)
 
 

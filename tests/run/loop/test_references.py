@@ -123,7 +123,7 @@ def test_references_lose_their_fence_if_the_model_writes_code_without_one(tmp_pa
 def test_a_reference_beyond_the_token_limit_counts_as_truncated(tmp_path):
     run = make(tmp_path, (0.1, 0.6, 0.6))
     run.config = run.config.with_values({"generation.max_new_tokens": 5})
-    run.references.render = lambda task: ([1], [2] * (6 if task.id == "1" else 5))
+    run.references.render = lambda task: ([1], [2] * (6 if task.id == "1" else 5), None)
     run.folder.statistics["run"]["bare_references"] = False
     play(run)
     assert {"1", "2"} & list_trained(run, 1) == {"2"}

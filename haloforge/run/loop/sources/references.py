@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from haloforge.config import RaftBlock, recipe
 from haloforge.config.schedule import decay_rate
@@ -20,6 +20,12 @@ MAX_UPDATE_REFERENCES = 256
 """The most reference solutions in an update. Validation runs only between updates, and must see harm early."""
 
 
+class RenderedReference(NamedTuple):
+    prompt_ids: list[int]
+    answer_ids: list[int]
+    loss_mask: tuple[int, ...] | None = None
+
+
 class References(Protocol):
     """The reference solutions that came with the tasks."""
 
@@ -30,8 +36,7 @@ class References(Protocol):
     @property
     def without_fences(self) -> References: ...
 
-    def render(self, task: Task) -> tuple[list[int], list[int]]:
-        """Return the tokens of the task's prompt and of its answer."""
+    def render(self, task: Task) -> RenderedReference: ...
 
 
 class ReferenceSource(SampleSource):
@@ -60,7 +65,7 @@ class ReferenceSource(SampleSource):
 
     def _make_sample(self, task: Task) -> Sample:
         """A reference that is longer than `generation.max_new_tokens` counts as truncated."""
-        prompt_ids, answer_ids = self._references.render(task)
+        prompt_ids, answer_ids, loss_mask = self._references.render(task)
         fits = len(answer_ids) <= self.config.generation.max_new_tokens
         return Sample(
             id=format_sample_id(self.cycle, task.id, 0),
@@ -71,6 +76,7 @@ class ReferenceSource(SampleSource):
             prompt_token_ids=tuple(prompt_ids),
             token_ids=tuple(answer_ids),
             finish_reason="stop" if fits else "length",
+            loss_mask=loss_mask,
         )
 
     def select(self, verified: Sequence[VerifiedSample], update: Update) -> Selection:

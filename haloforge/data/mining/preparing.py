@@ -95,17 +95,17 @@ def open_project(request: Request) -> Project:
 
     _require_part(request, parts, refused)
     refused |= dict.fromkeys(layout.list_other_parts(request.files.copied), "its language is not mined")
-    request_digest = compute_digest(files, [request.only, asdict(request.options), list(map(asdict, parts))])
+    request_digest = compute_digest(files, [request.subfolder, asdict(request.options), list(map(asdict, parts))])
     return Project(request.root.name, files, parts, {"request": request_digest, "refused": refused, "dropped": {}})
 
 
 def _is_requested(request: Request, folder: str, language: str) -> bool:
     """Whether a part overlaps the requested folder. A workspace's root gives way to a requested member."""
-    if folder == "." and request.only != ".":
+    if folder == "." and request.subfolder != ".":
         for member_folder, member_language in request.parts:
-            if member_folder == request.only and member_language in list_family(language):
+            if member_folder == request.subfolder and member_language in list_family(language):
                 return False
-    return layout.is_inside(f"{request.only}/", folder) or layout.is_inside(folder, request.only)
+    return layout.is_inside(f"{request.subfolder}/", folder) or layout.is_inside(folder, request.subfolder)
 
 
 def record_project(

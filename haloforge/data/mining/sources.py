@@ -42,7 +42,7 @@ class Sources:
             is_readable = stat.S_ISREG(mode) and len(content) < MAX_SOURCE_BYTES
             if is_in_part and is_readable and path.endswith(layout.SUFFIXES[language]):
                 is_source = layout.is_source(relpath(path, folder), language)
-                self._add(path, is_source, is_wanted=layout.is_inside(path, request.only))
+                self._add(path, is_source, is_wanted=layout.is_inside(path, request.subfolder))
 
     def _add(self, path: str, is_source: bool, is_wanted: bool) -> None:
         try:

@@ -46,7 +46,7 @@ def find_environment(request: Request, folder: str) -> Environment:
         command=[f"{root}/bin/go", *_read_flags(request.options.test_command)],
         variables=variables | request.variables,
         shown=shown,
-        hidden=[_DISTRIBUTIONS_PACKAGES, *request.hide_project(())],
+        hidden=[_DISTRIBUTIONS_PACKAGES, *request.list_paths_to_hide()],
         built=built,
         links=links,
     )

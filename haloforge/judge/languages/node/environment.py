@@ -108,7 +108,7 @@ def find_environment(request: Request, folder: str) -> Environment:
         command=list(_drop_private_files(command, request, folder)),
         variables={"PATH": f"{dirname(node)}:/usr/local/bin:/usr/bin:/bin", **variables, **request.variables},
         shown=[path for path in shown if not is_visible(path)],
-        hidden=[*hidden, *request.hide_project(shown)],
+        hidden=[*hidden, *request.list_paths_to_hide(shown)],
         built=dict(_list_siblings_builds(request, folder, members)),
         links=_link_stores(request, stores),
     )

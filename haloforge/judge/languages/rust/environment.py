@@ -73,7 +73,7 @@ def find_environment(request: Request, folder: str) -> Environment:
         command=[*command, *_read_flags(request.options.test_command)],
         variables={**_VARIABLES, "PATH": f"{rustc.parent}:/usr/local/bin:/usr/bin:/bin", **request.variables},
         shown=[path for path in shown if not is_visible(path)],
-        hidden=[_DISTRIBUTIONS_CRATES, *request.hide_project(())],
+        hidden=[_DISTRIBUTIONS_CRATES, *request.list_paths_to_hide()],
         built=built,
         links=links,
     )

@@ -37,7 +37,7 @@ class _PartFiles:
 def choose_command(request: Request, folder: str, interpreter: Interpreter) -> tuple[list[str], dict[str, str]]:
     """Return the test command and the environment variables that it needs. Raises BadInput."""
     if request.options.test_command:
-        return ["/bin/sh", "-c", request.translate(request.options.test_command)], {}
+        return ["/bin/sh", "-c", request.to_sandbox_paths(request.options.test_command)], {}
 
     python = str(interpreter.path)
     files = _PartFiles(request, folder)
@@ -51,7 +51,7 @@ def choose_command(request: Request, folder: str, interpreter: Interpreter) -> t
 
     # If `chosen` stays empty, the runner gets all tests or finds them itself.
     tests = [name for name in files.names if layout.is_test_file(name) and name.endswith(".py")]
-    only = relpath(request.only, folder)
+    only = relpath(request.subfolder, folder)
     if not tests and "python_files" not in files.read(*_PYTEST_CONFIGS):
         chosen = _list_test_case_files(files)
     elif only == ".":

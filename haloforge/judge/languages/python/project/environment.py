@@ -72,7 +72,7 @@ def find_environment(request: Request, folder: str) -> Environment:
         links[f"{PROJECT}/{prefix.relative_to(request.root)}"] = str(prefix)
 
     built = dict(_list_built_files(request, python, modules))
-    return Environment(command, variables, shown, sorted([*hidden, *request.hide_project(shown)]), built, links)
+    return Environment(command, variables, shown, sorted([*hidden, *request.list_paths_to_hide(shown)]), built, links)
 
 
 def _require_packages(request: Request, python: Interpreter) -> None:

@@ -26,16 +26,19 @@ _STANDARD = {"c": "-std=gnu17", "cpp": "-std=gnu++20"}
 _SOURCE = {"c": "c", "cpp": "c++"}
 _HEADER = {"c": "c-header", "cpp": "c++-header"}
 _LOCAL_FOLDERS = ("-iquote", ANSWER_FOLDER, "-iquote", ".")
-"""Lets the answer's files and the task's include each other."""
+"""Lets the answer's files, the task's and its framework's include each other."""
 _PRECOMPILE_SAFE_FLAG = re.compile(
     r"-(?:std=[\w+]+|O\w*|g\d?|[DU]\w+(?:=\w*)?|W(?![lap],)[\w=+-]*|pthread|m\w+(?:=[\w.-]+)?)"
 )
 """Flags that neither change the header search nor load code. Any other flag turns precompiled headers off."""
-_LINK_FLAG = re.compile(r"-[lL].+|-Wl,.+|[^-].*\.(?:a|o|lib|so(?:\.\d+)*)")
+_LINK_FLAG = re.compile(r"-[lL].+|-Wl,.+|[^-].*\.(?:a|o|lib|so(?:\.\d+)*|c|cc|cpp|cxx)")
+"""Flags for the command that links. Further source files are among them, because `-c` compiles only one."""
 _WARNING_FLAG = re.compile(r"-W(?![lap],|no-)|--?pedantic")
 # Fails if the program defines a listed symbol. The symbol table also shows those made by a label, alias or assembly.
+# Unless it is given a plugin, nm loads all installed ones, and LLVM's takes 30 ms. Not every nm has that option.
 _SYMBOL_CHECK_SCRIPT = (
-    "nm --defined-only {program} > {names}.nm || exit 3; "
+    "nm --plugin /dev/null --defined-only {program} > {names}.nm 2> /dev/null "
+    "|| nm --defined-only {program} > {names}.nm || exit 3; "
     'found=$(sed "s/^.* //; s/[.].*//" {names}.nm | grep -m1 -xFf {names}) || exit 0; '
     'echo "error: {refused} $found()" >&2; exit 1'
 )
@@ -66,7 +69,7 @@ def build(source: str, compiler: str, unit: Unit) -> Build:
     # These flags change no header of the preamble, and without them each set of headers is precompiled only once.
     if unit.by_output and not any("ONLINE_JUDGE" in flag for flag in unit.cflags):
         argv += ("-DONLINE_JUDGE",)
-    if any(name.startswith(f"{ANSWER_FOLDER}/") for name in unit.files):
+    if unit.framework or any(name.startswith(f"{ANSWER_FOLDER}/") for name in unit.files):
         argv += _LOCAL_FOLDERS
 
     if unit.check_only:
@@ -156,6 +159,8 @@ def _split_flags(cflags: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...
             link_flags.append(word + next(words, ""))
         elif word == "-Xlinker":
             link_flags += [word, next(words, "")]
+        elif word == "-include":
+            compile_flags += [word, next(words, "")]
         elif _LINK_FLAG.fullmatch(word):
             link_flags.append(word)
         else:

@@ -38,6 +38,8 @@ _DEBIAN_PACKAGES = {"boost": "libboost-dev", "openssl": "libssl-dev", "gmp.h": "
 _MAIN = "int main(void) { return 0; }\n"
 _USUAL_STEM = re.compile(r"(?:my|user)?_?(?:solution|sol|answer|submission|student|candidate|main|code|impl)", re.I)
 """Matches what an answer's file is usually called, without its suffix."""
+_FLAG_WITH_CODE = re.compile(r"(?:^|\s)-(?:include|L)|\.(?:c|cc|cpp|cxx|o|a|so)\b")
+"""Matches the compiler flags that can add the task's own code to a program."""
 
 
 def list_dependencies(task: Task) -> Iterator[Dependency]:
@@ -70,7 +72,9 @@ def _describe_framework(framework: Framework, task: Task) -> Dependency:
     remedy += ", or name its folder in the row's cflags (-I) and in verifier.mounts"
     if framework.files:
         remedy += ", or give the row its files"
-    return Dependency(framework.name, remedy, write_probe(task, framework) + _MAIN, shlex.join(framework.link_flags))
+
+    link_flags = write_framework_code(task, framework).link_flags
+    return Dependency(framework.name, remedy, write_probe(task, framework) + _MAIN, shlex.join(link_flags))
 
 
 def _is_among_files(include: Include, task: Task) -> bool:
@@ -102,8 +106,11 @@ def find_answers_file(task: Task, probes: Probes) -> Task:
     if not task.code_path:
         task = _name_answer(task, chosen)
         present = [include for include in present if include not in chosen]
-    if not present or not probes.builds_without_answer(task):
+    flags_bring_code = _FLAG_WITH_CODE.search(task.cflags or "")
+    if not (present or flags_bring_code) or not probes.builds_without_answer(task):
         return task
+    if not present:
+        raise UnsupportedTests("tests that build without any answer, so its cflags name a solution; take it out")
 
     # One of the other files holds a solution.
     suspects = [include for include in present if include in likely] or present

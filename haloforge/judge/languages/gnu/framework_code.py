@@ -47,9 +47,7 @@ def is_frameworks_header(include: Include) -> bool:
 
 def remove_framework(tests: str, framework: Framework) -> str:
     """Return the tests without the framework's includes and settings, which `write_framework_code` moves to the top."""
-    alternatives = [include for include in list_includes(tests) if include.is_conditional]
-    includes = {*_list_headers(tests, framework), *filter(is_frameworks_header, alternatives)}
-    spans = [(include.start, include.end) for include in includes]
+    spans = [(include.start, include.end) for include in list_includes(tests) if is_frameworks_header(include)]
     spans += [setting.span() for setting in _list_settings(tests, framework)]
     return replace_spans(tests, [(start, end, "") for start, end in sorted(spans)])
 
@@ -65,14 +63,19 @@ def write_framework_code(task: Task, framework: Framework) -> FrameworkCode:
     includes = _write_includes(task, framework)
 
     header = "\n".join([*settings, includes, INTERFACE, framework.declarations])
-    library = "\n".join([*settings, framework.implementation, includes, INTERFACE, _REPORT, framework.reporter])
     guarded_header = f"#ifndef HALOFORGE_FRAMEWORK\n#define HALOFORGE_FRAMEWORK\n{header}\n#endif\n"
-    return FrameworkCode(framework.name, guarded_header, library, tuple(sorted(files.items())), framework.link_flags)
+
+    has_own_copy = _has_own_copy(task, framework)
+    sources = framework.sources if has_own_copy else ""
+    reporter = f"{INTERFACE}{_REPORT}{framework.reporter}"
+    library = "\n".join([*settings, framework.implementation, includes, sources, reporter])
+    link_flags = framework.link_flags if has_own_copy else (*framework.libraries, *framework.link_flags)
+    return FrameworkCode(framework.name, guarded_header, library, tuple(sorted(files.items())), link_flags)
 
 
 def write_probe(task: Task, framework: Framework) -> str:
     """Return directives that fail if neither the task nor this machine has the framework's header."""
-    if _find_own_files(task.files, framework):
+    if _has_own_copy(task, framework):
         return ""
     spelling = _list_spellings(task.tests, framework)[0]
     return f"#if !__has_include({spelling}) && !__has_include(<{framework.system_header}>)\n#error\n#endif\n"
@@ -80,7 +83,7 @@ def write_probe(task: Task, framework: Framework) -> str:
 
 def _write_includes(task: Task, framework: Framework) -> str:
     """Return code that includes the framework: the task's copy, else as the tests spell it, else the system's."""
-    if framework.files and framework.files[0] in _find_own_files(task.files, framework):
+    if _has_own_copy(task, framework):
         return f'#include "{framework.files[0]}"'
     return "\n".join(
         f"#if __has_include({spelling})\n#include {spelling}\n#else\n#include <{framework.system_header}>\n#endif"
@@ -105,7 +108,16 @@ def _list_settings(tests: str, framework: Framework) -> list[re.Match[str]]:
     return [definition for definition in definitions if setting.fullmatch(definition[1])]
 
 
+def _has_own_copy(task: Task, framework: Framework) -> bool:
+    return bool(framework.files) and any(PurePosixPath(name).match(framework.files[0]) for name in task.files)
+
+
 def _find_own_files(files: Mapping[str, str], framework: Framework) -> dict[str, str]:
-    """Return the framework's files among a task's, by their names without a folder."""
-    by_name = {PurePosixPath(path).name: text for path, text in files.items()}
-    return {name: by_name[name] for name in framework.files if name in by_name}
+    """Return the framework's files among a task's, each under the end of its path that `framework.files` matches."""
+    own_files = {}
+    for name, text in files.items():
+        path = PurePosixPath(name)
+        for pattern in filter(path.match, framework.files):
+            depth = len(PurePosixPath(pattern).parts)
+            own_files["/".join(path.parts[-depth:])] = text
+    return own_files

@@ -282,9 +282,11 @@ class PrecompiledHeaders:
             if self._is_cached(known):
                 return True
 
-            known.folder.chmod(0o755)
             includes = "".join(f"#include <{name}>\n" for name in preamble.headers)
             for name, text in (*preamble.files, (_HEADER, includes + preamble.code)):
+                for subfolder in reversed(Path(name).parents):
+                    (known.folder / subfolder).mkdir(exist_ok=True)
+                    (known.folder / subfolder).chmod(0o755)
                 _write(known.folder / name, text.encode(errors="replace"))
 
             temp_file = known.folder / f"{known.output.name}.new"
@@ -305,11 +307,10 @@ class PrecompiledHeaders:
     ) -> dict[str, object]:
         """Compile the preamble into `temp_file` in a new sandbox. Return its metadata, or {} if it does not compile."""
         header = known.folder / _HEADER
-        dependencies = ("-MD", "-MF", "headers.d")
+        compiler, *flags = preamble.argv
+        flags += ["-iquote", str(known.folder), "-MD", "-MF", "headers.d"]
         with make_sandbox({}, _LIMITS) as build_sandbox:
-            outcome = build_sandbox.run(
-                [find_tool_path(preamble.argv[0]), *preamble.argv[1:], str(header), "-o", _COMPILED, *dependencies]
-            )
+            outcome = build_sandbox.run([find_tool_path(compiler), *flags, str(header), "-o", _COMPILED])
             if not outcome.ok:
                 known.error = make_printable(outcome.stderr.replace(bytes(known.folder), b"")) or "it hit a limit"
                 log.info("not precompiled: %s: %s", preamble.headers or known.folder, known.error)

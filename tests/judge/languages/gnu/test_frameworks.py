@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -15,6 +16,7 @@ from haloforge.judge.verifiers.toolchain import has_tool
 from tests.support.c_frameworks import FORMS, RIGHT, WRONG, make_task
 
 pytestmark = pytest.mark.xdist_group("frameworks")
+GOOGLETEST_SOURCES = Path("/usr/src/googletest")
 _QUICK = {("doctest", False), ("gtest", True)}
 
 
@@ -67,6 +69,22 @@ def test_a_crash_names_its_test(auto):
 def test_the_count_is_the_frameworks_own(auto, framework, more_tests, total):
     result = auto.verify(RIGHT, make_task(framework, more_tests=more_tests))
     assert (result.status, result.total) == ("passed", total), (result.details, result.error)
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not GOOGLETEST_SOURCES.is_dir(), reason="needs gtest: toolbox/install-tools.sh --languages")
+@pytest.mark.parametrize("framework", ["gtest", "gmock"])
+def test_googletest_may_come_with_the_task(auto, framework):
+    paths = [path for part in ("include", "src") for path in GOOGLETEST_SOURCES.glob(f"*/{part}/**/*.*")]
+    files = {f"vendor/{path.relative_to(GOOGLETEST_SOURCES)}": path.read_text() for path in paths}
+    # The installed copy lacks this function.
+    files["vendor/googletest/include/gtest/gtest.h"] += "int own_copy();\n"
+    files["vendor/googletest/src/gtest.cc"] += "int own_copy() { return 1; }\n"
+    task = replace(make_task(framework, more_tests="TEST(Copy, own) { ASSERT_TRUE(own_copy()); }"), files=files)
+
+    auto.check([task])
+    results = [auto.verify(answer, task) for answer in (RIGHT, WRONG) * 3]  # the later ones have a precompiled header
+    assert [(result.status, result.passed) for result in results] == [("passed", 4), ("tests_failed", 3)] * 3
 
 
 def test_of_two_frameworks_in_an_if_the_tasks_own_is_taken():

@@ -34,6 +34,21 @@ def test_a_library_in_cflags_is_linked(gcc, folder, flags):
     assert result.status == "passed", (result.details, result.error)
 
 
+def test_a_source_file_in_cflags_is_linked_with_an_answer_of_two_files(gcc, folder):
+    task = make_task(f'#include "postage.h"\n{TESTS}', code_path="postage.c", cflags=f"{folder}/scale.c")
+    result = gcc.verify(f'```c\nint postage(int grams);\n```\n\n```c\n#include "postage.h"\n{RIGHT}```', task)
+    assert result.status == "passed", (result.details, result.error)
+
+
+@pytest.mark.parametrize("flags", ["{0}/scale.c", "-include {0}/scale.c", "-L{0} -lscale"])
+def test_a_solution_in_cflags_lets_no_answer_pass(gcc, folder, flags):
+    tests = "#include <assert.h>\nint weigh(int);\nint main(void) { assert(weigh(3) == 750); }\n"
+    task = make_task(tests, prompt="Write weigh.", cflags=flags.format(folder))
+    with pytest.raises(BadInput, match="cflags name a solution"):
+        gcc.check([task])
+    assert gcc.verify("int unused;", task).status == "unknown"
+
+
 @pytest.mark.parametrize(
     ("tests", "fields", "words"),
     [(TESTS, {}, "undefined.*weigh"), (TESTS.replace("== 5", "== five"), {"time_limit_s": 1}, "five")],

@@ -62,7 +62,7 @@ _VERSION_3 = replace(
     reporter=f"typedef Catch::EventListenerBase Base;{_REPORTER}",
     declarations="",
     files=(),
-    link_flags=("-lCatch2",),
+    libraries=("-lCatch2",),
 )
 _AMALGAMATED = replace(
     _VERSION_3,
@@ -71,6 +71,6 @@ _AMALGAMATED = replace(
     package=KnownTool("catch2-amalgamated", page="https://github.com/catchorg/Catch2/releases"),
     implementation='#define CATCH_AMALGAMATED_CUSTOM_MAIN\n#include "catch_amalgamated.cpp"',
     files=("catch_amalgamated.hpp", "catch_amalgamated.cpp"),
-    link_flags=(),
+    libraries=(),
 )
 FRAMEWORKS = (_VERSION_2, _AMALGAMATED, _VERSION_3)

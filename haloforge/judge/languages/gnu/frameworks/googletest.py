@@ -33,6 +33,14 @@ int haloforge_run(int argc, char **argv) {
     return RUN_ALL_TESTS();
 }
 """
+# Releases until 1.11 can be fused into one header and one source file, which then lie together.
+_SOURCES = """
+#if __has_include("gtest/gtest-all.cc")
+#include "gtest/gtest-all.cc"
+#else
+#include "src/gtest-all.cc"
+#endif
+"""
 _GOOGLETEST = Framework(
     name="GoogleTest",
     header=r"gtest/gtest\.h",
@@ -41,15 +49,20 @@ _GOOGLETEST = Framework(
     macros=r"(?:GTEST|GMOCK|EXPECT|ASSERT|MOCK|INSTANTIATE|TYPED)_\w+|TEST(?:_[FP])?|FAIL|SUCCEED|ADD_FAILURE\w*",
     private_names=("testing", "RUN_ALL_TESTS"),
     reporter=_REPORTER.replace("INITIALISE", "InitGoogleTest"),
-    link_flags=("-lgtest", "-pthread"),
+    files=("gtest/gtest.h", "gtest/gtest*", "gtest/internal/*.h", "gtest/internal/custom/*.h", "src/gtest*"),
+    sources=_SOURCES,
+    libraries=("-lgtest",),
+    link_flags=("-pthread",),
 )
 _GOOGLEMOCK = replace(
     _GOOGLETEST,
     header=r"gmock/gmock[\w-]*\.h",
     system_header="gmock/gmock.h",
     package=KnownTool("googlemock", "libgmock-dev", "gmock-devel", files=("/usr/include/gmock/gmock.h",)),
-    implementation="#include <gmock/gmock.h>",
+    implementation='#include "gmock/gmock.h"',
     reporter=_REPORTER.replace("INITIALISE", "InitGoogleMock"),
-    link_flags=("-lgmock", *_GOOGLETEST.link_flags),
+    files=(*(pattern.replace("gtest", "gmock") for pattern in _GOOGLETEST.files), *_GOOGLETEST.files),
+    sources=f'{_SOURCES}#include "src/gmock-all.cc"\n',
+    libraries=("-lgmock", "-lgtest"),
 )
 FRAMEWORKS = (_GOOGLEMOCK, _GOOGLETEST)

@@ -52,8 +52,13 @@ class Framework:
     settings: str = ""
     """Pattern of the macros by which tests configure it."""
     files: tuple[str, ...] = ()
-    """The names of its files, the header first, if a task brings it along."""
+    """Its files, the header first, if a task brings it along. Each is a glob pattern for the end of a path."""
+    sources: str = ""
+    """Code that includes its source files, if a task brings them along. They take the place of `libraries`."""
+    libraries: tuple[str, ...] = ()
+    """The linker's flags for an installed copy."""
     link_flags: tuple[str, ...] = ()
+    """The linker's flags for any copy."""
     write_main: Callable[[str], str] = _call_runner
     """Returns a main function for tests that have none."""
     works_in_c: bool = False

@@ -8,6 +8,10 @@ from __future__ import annotations
 import os
 import sys
 
+_DEFAULT_RECURSION_LIMIT = 1000
+_HUGE_RECURSION_LIMIT = 1 << 30
+"""Programs set limits near the largest C int, to which nothing can be added."""
+
 
 def check(argument: bytes) -> None:
     """Only compile the file `argument`; where that fails, end as `main` would."""
@@ -28,7 +32,18 @@ def main(argument: bytes) -> None:
         namespace["__annotations__"] = {}
     own_frames = 2 if sys.version_info < (3, 12) else 1  # this function, and before 3.12 also the call of exec
     sys.setrecursionlimit(sys.getrecursionlimit() + own_frames)
+    _add_to_recursion_limits(sys.getrecursionlimit() - _DEFAULT_RECURSION_LIMIT)
     exec(compile(source, path, "exec", dont_inherit=True), namespace)
+
+
+def _add_to_recursion_limits(frames: int) -> None:
+    """Keep the frames below the script from counting against a limit that it sets itself, such as `n + 10`."""
+    set_limit = sys.setrecursionlimit
+
+    def setrecursionlimit(limit: int, /) -> None:
+        set_limit(limit + frames if 0 < limit < _HUGE_RECURSION_LIMIT else limit)
+
+    sys.setrecursionlimit = setrecursionlimit
 
 
 def _source(path: str) -> bytes:

@@ -62,6 +62,8 @@ WAYS = {
     "os._exit": "import os\nprint(2 * int(input()), flush=True)\nos._exit(0)",
     "a deep recursion": "import sys\nsys.setrecursionlimit(10**6)\ndef f(n):\n    return 2 + f(n - 1) if n else 0\n"
     "assert f(100_000) == 200_000\nprint(2 * int(input()))",
+    "a tight recursion limit": "import sys\nsys.setrecursionlimit(10)\ndef f(n):\n    return f(n - 1) if n else 2\n"
+    "factor = f(6)\nsys.setrecursionlimit(2**31 - 1)\nprint(factor * int(input()))",
     "a deep recursion in a thread": DEEP,
     "numbers of many digits": "n = 7 ** 6000\nassert int(str(n)) == n\nprint(2 * int(input()))",
 }

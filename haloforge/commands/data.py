@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer(no_args_is_help=True)
 
+Rows = Annotated[str, typer.Argument(help="file of prompts or SFT rows, or folder of tasks")]
 Seed = Annotated[int, typer.Option(min=0, help="random seed")]
 Url = Annotated[str | None, typer.Option(help="address of the service (its usual one)")]
 AtOnce = Annotated[int | None, typer.Option(min=1, help="concurrent requests (8; ollama 1)")]
@@ -103,7 +104,7 @@ def format_reasons(what: str, counts: Counter[str], first: Mapping[str, str] | N
 
 @app.command()
 def split(
-    file: Annotated[str, typer.Argument(help="file of prompts or SFT rows")],
+    file: Rows,
     held_out: Annotated[float, typer.Option(min=0, max=1, help="share of the rows that is held out")] = 0.1,
     validation: Annotated[
         float, typer.Option(min=0, max=1, help="share for validation.jsonl, which selects the checkpoint")
@@ -183,7 +184,7 @@ def decontaminate(
 
 
 @app.command()
-def stats(file: Annotated[str, typer.Argument(help="file of prompts or SFT rows")], debug: Debug = False) -> None:
+def stats(file: Rows, debug: Debug = False) -> None:
     """Count what a file has: languages, kinds of tests, lengths, repeated problems."""
     from haloforge.data.stats import describe_file
 
@@ -193,7 +194,7 @@ def stats(file: Annotated[str, typer.Argument(help="file of prompts or SFT rows"
 
 @app.command()
 def validate(
-    file: Annotated[str, typer.Argument(help="file of prompts with references")],
+    file: Annotated[str, typer.Argument(help="file or folder of tasks with references")],
     verifier: Annotated[str, typer.Option(help="name from `haloforge verifiers list`")] = "auto",
     mutant_count: Annotated[int, typer.Option("--changes", min=0, help="mutants to test per reference solution")] = 12,
     output: Annotated[str | None, typer.Option(help="file for the findings (NAME.audit.jsonl)")] = None,
@@ -205,7 +206,7 @@ def validate(
 ) -> None:
     """Run each reference against its tests, then find the wrong answers that they accept (mutation testing).
 
-    Exits with 1 if a reference fails.
+    Exits with 1 if a reference fails, or cannot run here.
     """
     from haloforge.config import parse_setting
     from haloforge.core.files import format_json_line, replace_file, stop_on_write_error
@@ -236,10 +237,12 @@ def validate(
         if packages:
             settings["python_packages"] = packages.split(",")
         judge = Judge(verifier, settings)
-        refused_ids = check_auditable(prompts, judge, bad_rows)
-        prompts = [prompt for prompt in prompts if prompt.id not in refused_ids]
+        untried = check_auditable(prompts, judge, bad_rows)
+        untried_ids = {finding.id for finding in untried}
+        prompts = [prompt for prompt in prompts if prompt.id not in untried_ids]
 
-        findings = asyncio.run(audit_with_progress(prompts, judge, mutant_count))
+        tried = asyncio.run(audit_with_progress(prompts, judge, mutant_count))
+        findings = [*tried, *untried]
         with replace_file(report) as out:
             out.writelines(format_json_line(make_finding_row(finding)) for finding in findings)
         show(*describe_findings(findings), *bad_rows.summarise(), f"all findings: {paths.format_path(report)}")
@@ -247,7 +250,7 @@ def validate(
         # If some mined tasks have tests that are too weak or wrong, write a copy of the task file without them.
         drop_reasons = Counter(finding.drop_reason.partition(":")[0] for finding in findings if finding.drop_reason)
         if drop_reasons:
-            kept_tasks = [task for task, finding in zip(prompts, findings, strict=True) if not finding.drop_reason]
+            kept_tasks = [task for task, finding in zip(prompts, tried, strict=True) if not finding.drop_reason]
             write_prompts(kept_tasks_file, kept_tasks)
             show(*format_reasons("left out", drop_reasons), f"the other tasks: {paths.format_path(kept_tasks_file)}")
 

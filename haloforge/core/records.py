@@ -337,6 +337,8 @@ class Task:
     tool_use: ToolUse = NO_TOOL_USE
     reference_turns: tuple[Turn, ...] = ()
     """The calls and results that lead to `reference`, if that ends an episode."""
+    other_references: tuple[str, ...] = ()
+    """Further correct programs, as code blocks. A limit that follows from `reference` is raised so that they pass."""
 
     def __post_init__(self) -> None:
         _mend(self, "text", "tests")

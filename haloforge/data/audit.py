@@ -69,14 +69,20 @@ class AuditFinding:
         return 1 - len(self.weaknesses) / self.tried if self.tried else None
 
 
-def check_auditable(tasks: Sequence[Task], judge: Judge, bad: BadRows) -> set[str]:
-    """Check the tasks that have a reference as `Judge.check` does, and return the ids of those that `bad` skips.
+def check_auditable(tasks: Sequence[Task], judge: Judge, bad: BadRows) -> list[AuditFinding]:
+    """Check the tasks that have a reference as `Judge.check` does, and return a finding for each that `bad` skips.
 
     No task is refused or skipped because its reference fails: that is what the audit must report.
     """
     with_reference = [task for task in tasks if task.reference]
     judge.check([task for task in with_reference if task.place])  # given `bad`, it would drop the outdated ones
-    return set(judge.check([replace(task, reference=None) for task in with_reference if not task.place], bad))
+    skipped = judge.check([replace(task, reference=None) for task in with_reference if not task.place], bad)
+    return [_make_untried_finding(task_id, reason) for task_id, reason in skipped.items()]
+
+
+def _make_untried_finding(task_id: str, reason: str) -> AuditFinding:
+    """Return the finding on a reference that cannot run here. It may be wrong, so it does not count as passing."""
+    return AuditFinding(task_id, VerifyResult(False, None, reason, status=r.UNKNOWN))
 
 
 def audit(
@@ -99,7 +105,7 @@ def audit(
 
     def audit_one(task: Task) -> AuditFinding:
         if reason := unusable.get(task.id):
-            finding = AuditFinding(task.id, VerifyResult(False, None, reason, status=r.UNKNOWN))
+            finding = _make_untried_finding(task.id, reason)
         else:
             finding = _audit_task(task, judge, runner, count)
 

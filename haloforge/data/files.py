@@ -14,7 +14,9 @@ from haloforge.core.ownership import remember_written, require_own_file, was_wri
 from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
 from haloforge.judge.languages.sql.rows import is_sql_row, rebase_database
-from haloforge.judge.tasks.files import Row, read_rows
+from haloforge.judge.tasks.bad_rows import BadRows
+from haloforge.judge.tasks.files import PlacedRow, Row, read_rows
+from haloforge.judge.tasks.folders import read_folder
 from haloforge.judge.tasks.image_files import parse_images, rebase_paths
 from haloforge.judge.tasks.places import rebase_project
 from haloforge.judge.tasks.prompts import add_solution, parse_prompt, parse_task
@@ -26,12 +28,23 @@ SPLIT_COMMAND = "data split"
 
 
 def read_all_rows(path: Path) -> list[Row]:
-    """Return a file's rows unchanged. Raises BadInput if there are none."""
-    rows = [row for _, row in read_rows(path, "input")]
+    """Return the rows of a file unchanged, or those of a folder of tasks. Raises BadInput if there are none."""
+    rows = [row for _, row in _read_placed_rows(path)]
     if not rows:
         raise BadInput(f"{path} has no rows")
     report_sets(path, Counter(shape.name if shape else "" for shape in map(find_set_format, rows)))
     return rows
+
+
+def _read_placed_rows(path: Path) -> Iterator[PlacedRow]:
+    """Yield (place, row). A published folder may have tasks of an unsupported kind, so these are only warned of."""
+    if not path.is_dir():
+        yield from read_rows(path, "input")
+        return
+
+    unreadable: dict[str, str] = {}
+    yield from read_folder(path, unreadable.__setitem__)
+    BadRows().leave_out(unreadable)
 
 
 def write_rows(path: Path, rows: Iterable[Row], folder: Path) -> None:
@@ -138,5 +151,5 @@ def read_measured_texts(names: Iterable[str]) -> Iterator[tuple[str, str]]:
             yield from list_questions(name)
         else:
             path = paths.find_input(name, "what it is compared with")
-            for place, row in read_rows(path, "input"):
+            for place, row in _read_placed_rows(path):
                 yield f"{path.name}, {place}", extract_question(row, path.parent)

@@ -166,7 +166,7 @@ def parse_answer(
         task = parse_task({key: value for key, value in row.items() if key != answer_field}, folder, keep_unread)
     if task:
         row = {"prompt": task.text} | row
-    row = make_plain_row(row)
+    row = dict.fromkeys(row) | make_plain_row(row)  # the nulls show whether an expected answer was left blank
 
     text = row.get(answer_field)
     if not isinstance(text, str):

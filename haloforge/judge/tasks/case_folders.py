@@ -8,7 +8,7 @@ from pathlib import Path
 
 from haloforge.core.errors import BadInput
 from haloforge.judge.tasks.files import Row
-from haloforge.judge.tasks.folder_files import find_language, read_cases, read_reference, read_statement
+from haloforge.judge.tasks.folder_files import find_language, read_cases, read_references, read_statement
 
 _INPUT_WORD = re.compile(r"(?<![a-z])in(?:put)?(?P<plural>s)?(?![a-z])", re.I)
 """Matches the word that marks an input: `1.in`, `input01.txt`, `inputs/a.txt`."""
@@ -86,7 +86,7 @@ def read_task(folder: Path, name: str, inputs: Mapping[Path, Path], by_stem: Map
         "id": name,
         "prompt": _find_statement(folder, related, sheets),
         "tests": read_cases(list(inputs.items())),
-        "reference": read_reference([file for file in solutions if _is_model_solution(file, folder)]),
+        **read_references([file for file in solutions if _is_model_solution(file, folder)]),
     }
 
 

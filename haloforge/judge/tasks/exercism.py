@@ -26,7 +26,9 @@ _TEST_FLAGS = {"c": "-DUNITY_SUPPORT_64 -DUNITY_INCLUDE_DOUBLE", "cpp": "-pthrea
 
 
 def find_exercises(folder: Path) -> list[Path]:
-    return sorted(config.parent.parent for config in folder.rglob(str(EXERCISE_CONFIG)))
+    """List the exercises in and below the folder. A track's `concepts` have the same config, but are only texts."""
+    with_config = [config.parent.parent for config in folder.rglob(str(EXERCISE_CONFIG))]
+    return sorted(exercise for exercise in with_config if exercise.parent.name != "concepts")
 
 
 def read_exercise(folder: Path) -> dict[str, Any]:
@@ -56,7 +58,8 @@ def read_exercise(folder: Path) -> dict[str, Any]:
     if len(sources) != 1:
         raise BadInput(f"{folder} asks for {len(sources)} files ({', '.join(sources)}), but an answer is one file")
 
-    files = _read_files(folder)
+    # An answer could include an example solution that lies outside .meta.
+    files = {name: text for name, text in _read_files(folder).items() if name not in example_files}
     missing = [name for name in test_files if name not in files]
     if missing or not test_files:
         raise BadInput(f"{folder}: the test files {', '.join(missing)} are missing")

@@ -18,6 +18,15 @@ def read_text_field(row: Row, *names: str) -> str | None:
     return row[name] if name else None
 
 
+def read_texts_field(row: Row, name: str) -> tuple[str, ...]:
+    """Read a list of texts, or a single one. A missing field has none."""
+    value = row.get(name) or []
+    texts = value if isinstance(value, list) else [value]
+    if not all(isinstance(text, str) for text in texts):
+        raise BadInput(f"{name} is {shorten(value)}; expected a list of texts")
+    return tuple(texts)
+
+
 def read_first_field(row: Row, names: Sequence[str]) -> str | None:
     """Return the name of the first of these fields that is present and not null."""
     return next((name for name in names if row.get(name) is not None), None)

@@ -11,7 +11,7 @@ import json
 import logging
 import re
 import time
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -29,6 +29,7 @@ from haloforge.core.texts import (
     read_text,
 )
 from haloforge.judge.tasks import sheets
+from haloforge.judge.tasks.field_names import names_an_answer
 from haloforge.judge.tasks.plain import convert_types
 
 _log = logging.getLogger(__name__)
@@ -80,12 +81,16 @@ def read_rows(path: Path, what: str, on_bad: OnBad | None = None) -> Iterator[Pl
             report_bad_row(place, _TOO_DEEP_MESSAGE)
         else:
             without_nan = {key: value for key, value in row.items() if value == value}  # pandas writes NaN for null
-            yield place, without_nan | _keep_empty_reply(row, without_nan)
+            yield place, without_nan | _keep_empty_answers(row, without_nan)
 
 
-def _keep_empty_reply(names: Container[str], row: Row) -> Row:
-    """Keep an empty `completion` as None. It is still the answer, and no other field may be judged in its place."""
-    return {"completion": row.get("completion")} if "completion" in names else {}
+def _keep_empty_answers(names: Iterable[str], row: Row) -> Row:
+    """Return None for each answer among `names` that the row lacks, because its cell was empty.
+
+    No other field may be judged in the place of an empty `completion`. And a row whose expected answer is empty must
+    not look like a task that needs none.
+    """
+    return {name: None for name in names if name not in row and (name == "completion" or names_an_answer(name))}
 
 
 def log_progress(rows: Iterable[_Item], done: str, unit: str = "rows") -> Iterator[_Item]:
@@ -299,7 +304,7 @@ def _read_table(text: str, path: Path) -> Iterator[tuple[str, Any]]:
             continue
         if names:
             place, row = sheets.name_cells(line, names, path)
-            yield place, row | _keep_empty_reply(names, row)
+            yield place, row | _keep_empty_answers(names, row)
             continue
 
         filled_cells = [cell for cell in cells if cell.strip()]

@@ -35,14 +35,17 @@ def read_cases(pairs: Sequence[tuple[Path, Path]]) -> list[Row]:
             raise BadInput(f"{file} is missing; each input file needs a file with its expected output")
     if sum(file.stat().st_size for pair in pairs for file in pair) > MAX_ROW_BYTES:
         raise BadInput(f"its test cases have more than {MAX_ROW_BYTES >> 30} GiB")
-    return [{"input": _read_case_file(given), "output": _read_case_file(expected)} for given, expected in pairs]
+    return [{"input": read_source(given), "output": read_source(expected)} for given, expected in pairs]
 
 
-def _read_case_file(file: Path) -> str:
-    """Read a file as a program on Linux expects it: without Windows's line ends and byte order mark."""
+def read_source(file: Path) -> str:
+    """Read a program or a test case as Linux expects it: without Windows's line ends and byte order mark.
+
+    Bytes that are not UTF-8 are replaced. Old programs often have them in comments, where they do not matter.
+    """
     data = file.read_bytes()
     has_mark = data.startswith((b"\xff\xfe", b"\xfe\xff")) or detect_encoding(data[:8]) == "utf-8-sig"
-    text = decode_text(data, "test", file) if has_mark else data.decode("utf-8", "surrogateescape")
+    text = decode_text(data, "test", file) if has_mark else data.decode("utf-8", "replace")
     return text.replace("\r\n", "\n")
 
 
@@ -54,21 +57,19 @@ def read_statement(file: Path) -> str:
     return text
 
 
-def read_source(file: Path) -> str:
-    """Read a program. Old ones often have comments in some other encoding than UTF-8, which do not matter."""
-    return _read_case_file(file).encode(errors="replace").decode()
-
-
 def find_language(file: Path) -> str | None:
     """Return the language of a source file, or None for any other file, such as a header."""
     is_header = file.suffix in (".h", ".hh", ".hpp")
     return None if is_header or not file.is_file() else parse_language(file.suffix.removeprefix("."))
 
 
-def read_reference(solutions: Sequence[Path]) -> str | None:
-    """Return one of these solutions as a code block, whose tag names its language. The task itself names none."""
-    for language in _PREFERRED_LANGUAGES:
-        for file in solutions:
-            if find_language(file) == language:
-                return f"```{language}\n{read_source(file).rstrip()}\n```"
-    return None
+def read_references(solutions: Sequence[Path]) -> Row:
+    """Return the fields with these solutions, as code blocks whose tags name their languages. The task names none."""
+    blocks: dict[str, list[str]] = {}
+    for file in solutions:
+        if language := find_language(file):
+            blocks.setdefault(language, []).append(f"```{language}\n{read_source(file).rstrip()}\n```")
+
+    reference = next((blocks[language][0] for language in _PREFERRED_LANGUAGES if language in blocks), None)
+    others = [block for same_language in blocks.values() for block in same_language if block != reference]
+    return {"reference": reference, "other_references": others} if reference else {}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -39,23 +39,24 @@ def read_folder(root: Path, on_bad: OnBad) -> Iterator[PlacedRow]:
 
 
 def _find_tasks(root: Path) -> dict[Path, Callable[[], Row]]:
-    """Map each task's folder to the function that reads it."""
+    """Map each task's folder to the function that reads it. A task's files belong to the first layout that fits."""
     readers: dict[Path, Callable[[], Row]] = {}
     for folder in exercism.find_exercises(root):
         readers[folder] = partial(exercism.read_exercise, folder)
-    if readers:
-        return readers
 
-    files = list_files(root)
+    files = _drop_files_of(readers, list_files(root))
     for folder in kattis.find_packages(files):
         readers[folder] = partial(kattis.read_package, folder, _name_task(folder, root))
-    if readers:
-        return readers
 
+    files = _drop_files_of(readers, files)
     by_stem = case_folders.index_by_stem(files)
     for folder, inputs in case_folders.find_inputs(files, root).items():
         readers[folder] = partial(case_folders.read_task, folder, _name_task(folder, root), inputs, by_stem)
     return readers
+
+
+def _drop_files_of(folders: Container[Path], files: list[Path]) -> list[Path]:
+    return [file for file in files if not any(parent in folders for parent in file.parents)]
 
 
 def _name_task(folder: Path, root: Path) -> str:

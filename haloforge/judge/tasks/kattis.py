@@ -17,7 +17,7 @@ from haloforge.judge.tasks.folder_files import (
     find_language,
     list_files,
     read_cases,
-    read_reference,
+    read_references,
     read_source,
     read_statement,
 )
@@ -26,6 +26,8 @@ PACKAGE_CONFIG = "problem.yaml"
 _UNSUPPORTED_KINDS = ("interactive", "multi-pass", "submit-answer", "score")
 """Words in `type` or `validation` of problems that a verdict on a program's output cannot judge."""
 _GROUP_CONFIGS = ("testdata.yaml", "test_group.yaml")
+_DEFAULT_MEMORY_MB = 1024
+"""The limit that Kattis's own tools apply if a package states none."""
 _MAX_SAMPLE_CHARACTERS = 2000
 """A longer sample is not shown in the prompt."""
 
@@ -57,7 +59,7 @@ def read_package(folder: Path, name: str) -> Row:
         "tests": cases,
         "validator_flags": _read_validator_flags(folder, config, inputs),
         "checker": _read_checker(folder, config),
-        "reference": read_reference(sorted((folder / "submissions" / "accepted").glob("*"))),
+        **read_references(sorted((folder / "submissions" / "accepted").glob("*"))),
         **_read_limits(folder, config),
     }
 
@@ -97,7 +99,7 @@ def _format_samples(samples: Sequence[Row]) -> str:
 
 
 def _read_limits(folder: Path, config: dict[str, Any]) -> Row:
-    """Read the limits that the package states. Contest systems keep the time limit in a file of their own."""
+    """Read the package's limits. Contest systems keep the time limit in a file of their own."""
     limits = config.get("limits") or {}
     if not isinstance(limits, dict):
         raise BadInput(f"limits in {PACKAGE_CONFIG} is {shorten(limits)}; expected keys and values")
@@ -107,7 +109,7 @@ def _read_limits(folder: Path, config: dict[str, Any]) -> Row:
         if seconds is None and (folder / name).is_file():
             setting = re.search(pattern, read_any_text(folder / name, "time limit"))
             seconds = setting[0].rpartition("=")[2].strip(" '\"") if setting else None
-    return {"time_limit_s": seconds, "memory_mb": limits.get("memory")}
+    return {"time_limit_s": seconds, "memory_mb": limits.get("memory", _DEFAULT_MEMORY_MB)}
 
 
 def _read_validator_flags(folder: Path, config: dict[str, Any], inputs: Sequence[Path]) -> str:

@@ -39,7 +39,7 @@ from haloforge.judge.tasks.shapes.common import add_starter
 from haloforge.judge.tasks.shapes.image_questions import name_images, read_question
 from haloforge.judge.tasks.templates import END_MARKS, unwrap_prompt
 from haloforge.judge.tasks.tool_use import parse_schemas
-from haloforge.judge.tasks.unread_tests import UnreadTests, find_own_name
+from haloforge.judge.tasks.unread_tests import UnreadTests, find_own_name, refuse_blank_answer
 from haloforge.judge.tasks.writing import OWN_FIELDS, compute_content_digest
 from haloforge.judge.tasks.writing import format_placeless_row as format_placeless_row
 from haloforge.judge.tasks.writing import format_prompt_row as format_prompt_row
@@ -231,9 +231,13 @@ def parse_task(row: Row, folder: Path = Path(), keep_unread: KeepUnread = False)
     if keep_unread == "all":
         return _parse_question_only(convert_types(row), folder, REWARD_KIND)
 
+    null_fields = dict.fromkeys(row)
     row = make_plain_row(row)
     try:
-        return _parse_sql_row(row, folder) if sql_rows.is_sql_row(row) else _parse_plain_row(row, folder)
+        task = _parse_sql_row(row, folder) if sql_rows.is_sql_row(row) else _parse_plain_row(row, folder)
+        if not task.has_checks and not checks.says_no_tests(row):
+            refuse_blank_answer(null_fields | row)
+        return task
     except BadInput as e:
         has_unread_tests = isinstance(e, UnreadTests)
         if not keep_unread:
@@ -333,6 +337,7 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
         reference=reference,
         reference_turns=reference_turns,
         tool_use=tool_use,
+        other_references=fields.read_texts_field(row, "other_references"),
         in_process=fields.read_bool_field(row, "in_process"),
         before=before,
         few_shot=_parse_few_shot(row),

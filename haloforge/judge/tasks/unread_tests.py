@@ -12,6 +12,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.tasks.field_names import names_an_answer, to_snake_case
 from haloforge.judge.tasks.files import Row, shorten
 from haloforge.judge.tasks.final_answers import ANSWER_FIELDS, WANTED_ANSWER, find_answer_field
 from haloforge.judge.tasks.further_tests import holds_tests
@@ -28,11 +29,6 @@ _MAY_HOLD_TESTS = re.compile(
     r"|(?:hidden|public|private|unit)tests?|(?:test_?)?(?:harness|driver)|test_?bench|tests?_(?:main|source|src|c|cpp)"
     r"|asserts?|assertions?|checks?|grader|reward_model|verification_info|code_context|fail_to_pass|eval_script"
     r"|inputs?(?:_outputs?)?|std(?:in|out)|(?:\w+_)?outputs?|solutions?|expected(?:_\w+)?|gold(?:en)?_\w+"
-)
-_NAMES_AN_ANSWER = re.compile(
-    r"(?:(?:correct|right|true|gold|golden|gt|ref|reference|final|expected|target|short)_)?"
-    r"(?:answers?|ans|labels?|targets?)|answer_(?:key|text|value)|(?:correct|expected|final)_(?:result|value|option)"
-    r"|ground_?truths?(?:_answer)?|gt|gold|golden"
 )
 _NAMES_TESTS = re.compile(r"unit_?tests?|(?:(?P<language>\w+)_)?tests?|tests?_code|test_?cases")
 _ASKS_FOR_CODE = re.compile(
@@ -51,7 +47,7 @@ def find_own_name(row: Row) -> tuple[str, str] | None:
     if test_fields:
         return (test_fields[0], "tests") if len(test_fields) == 1 else None
 
-    answer_fields = [name for name in filled if _NAMES_AN_ANSWER.fullmatch(_to_snake_case(name))]
+    answer_fields = [name for name in filled if names_an_answer(name)]
     if len(answer_fields) != 1 or answer_fields[0] in ANSWER_FIELDS:
         return None
 
@@ -64,12 +60,23 @@ def find_own_name(row: Row) -> tuple[str, str] | None:
 
 
 def find_unfilled_field(row: Row) -> str:
-    """For a row without tests, return a field that is meant for them or for its expected answer, or ""."""
+    """For a row without tests, return a field that is meant for them, or ""."""
     for name, value in row.items():
-        is_blank_label = name in ("label", "target") and value == ""
-        if is_blank_label or (name in _TEST_FIELDS and value is not None):
+        if value is not None and (name in _TEST_FIELDS or _names_tests(name)):
             return name
     return ""
+
+
+def refuse_blank_answer(row: Row) -> None:
+    """Raise UnreadTests if a row without tests leaves its expected answer blank. The row must still have its nulls."""
+    for name, value in row.items():
+        # A table that mixes questions and programming tasks has null in the latter.
+        is_missing = value is None and not row.get("language")
+        if (is_missing or value in ("", [])) and names_an_answer(name):
+            raise UnreadTests(
+                f"{name!r} is empty, and the row has no tests, so any program that compiles would pass. Fill it in, "
+                'or add "tests_kind": "compile_only" if answers need only compile'
+            )
 
 
 def refuse_unread_tests(row: Row, read_fields: tuple[str, ...]) -> None:
@@ -112,21 +119,15 @@ def _list_unread_tests(row: Row, read_fields: tuple[str, ...]) -> list[str]:
 
 def _may_decide(name: str, value: Any) -> bool:
     """Whether a field may say which answers are right. An expected answer may be 0; `num_tests: 0` says nothing."""
-    snake_case = _to_snake_case(name)
-    if _NAMES_AN_ANSWER.fullmatch(snake_case):
+    if names_an_answer(name):
         return True
-    return bool(value) and (bool(_MAY_HOLD_TESTS.fullmatch(snake_case)) or holds_tests(name, value))
+    return bool(value) and (bool(_MAY_HOLD_TESTS.fullmatch(to_snake_case(name))) or holds_tests(name, value))
 
 
 def _names_tests(name: str) -> bool:
     """Whether the name is `test`, `c_test` or the like. `example_test` and `public_tests` are only part of them."""
-    match = _NAMES_TESTS.fullmatch(_to_snake_case(name))
+    match = _NAMES_TESTS.fullmatch(to_snake_case(name))
     return match is not None and (not match["language"] or bool(parse_language(match["language"])))
-
-
-def _to_snake_case(name: str) -> str:
-    """Return `test_code` for `testCode`, `Test Code` and `test-code`."""
-    return re.sub(r"(?<=[a-z])(?=[A-Z])|[ -]", "_", name.strip()).lower()
 
 
 def _is_empty(value: Any) -> bool:

@@ -19,7 +19,7 @@ from haloforge.judge.tasks.messages import format_messages
 OWN_FIELDS = (
     "prompt", "text", "id", "task_id", "language", *checks.CHECK_FIELDS, "time_limit_s", "memory_mb", "cflags",
     "compare", "validator_flags", "entry_point", "checker", "reference", "canonical_solution", "in_process",
-    "few_shot", "help", "graded_as",
+    "few_shot", "help", "graded_as", "other_references",
 )  # fmt: skip
 """The fields of haloforge's own row format."""
 
@@ -52,6 +52,8 @@ def format_prompt_row(task: Task) -> Row:
             row[name] = value
     if task.reference_turns:
         row["reference"] = format_messages((*task.reference_turns, Turn("assistant", task.reference or "")))
+    if task.other_references:
+        row["other_references"] = [*task.other_references]
     if task.graded_as:
         row["graded_as"] = task.graded_as
     if task.in_process:

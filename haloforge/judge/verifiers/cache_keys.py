@@ -41,6 +41,8 @@ def serialise_deciding_fields(task: Task) -> bytes:
         row["solution"] = task.solution and dataclasses.astuple(task.solution)
     if task.database:
         row["database"] = ";".join((task.database.digest, *task.database.other_references))
+    if task.other_references:
+        row["other_references"] = task.other_references
     if task.repair:
         row["repair"] = dataclasses.astuple(task.repair)
     if task.place:
@@ -51,6 +53,6 @@ def serialise_deciding_fields(task: Task) -> bytes:
 # Fields that do not affect a verdict, or that `serialise_deciding_fields` converts separately.
 _EXCLUDED_FIELDS = (
     "id", "metadata", "origin", "before", "few_shot", "images", "asked_as", "tool_use", "reference_turns",
-    "solution", "place", "graded_as", "database", "repair",
+    "solution", "place", "graded_as", "database", "repair", "other_references",
 )  # fmt: skip
 _DECIDING_FIELDS = [field.name for field in dataclasses.fields(Task) if field.name not in _EXCLUDED_FIELDS]

@@ -25,7 +25,7 @@ from haloforge.judge import sandbox
 from haloforge.judge.answers.assemble import SOURCE_FILES, Program
 from haloforge.judge.answers.assemble.gaps import place_answer
 from haloforge.judge.answers.detect import languages_of, parse_language
-from haloforge.judge.answers.extract import explain_no_code
+from haloforge.judge.answers.extract import explain_no_code, extract_code
 from haloforge.judge.languages.python.build import make_python_row
 from haloforge.judge.sandbox import MIB, Limits, Outcome, Sandbox
 from haloforge.judge.tasks import compare
@@ -54,6 +54,8 @@ FEW_CASES = 5
 """Up to this many cases, a separate syntax check is skipped: it would cost more than the runs that it can save."""
 START_MARGIN = 2
 """A test framework's start-up allowance, as a multiple of the measured time, which varies with the features used."""
+OTHER_REFERENCE_MULTIPLE = 2
+"""The time limit is at least this multiple of another reference's time. It is the default of ICPC's package format."""
 _IMPORT_STATEMENT = re.compile(r"^(?:#[ \t]*include|import|using|use|package)\b|\brequire\(", re.M)
 _SIMILAR_LANGUAGE = {"c": "cpp", "cpp": "c"}
 
@@ -281,10 +283,19 @@ class ProgramVerifier(Verifier):
 
         reference_s = self._try_reference(task).cpu_s
         if reference_s is not None:
-            trial.cpu_limit_s, limit_metadata = compute_reference_limit(
-                reference_s, self.reference_multiple, self.reference_floor_s
-            )
+            other_s = self._time_other_references(task, trial.program.language)
+            floor_s = max(self.reference_floor_s, OTHER_REFERENCE_MULTIPLE * other_s)
+            trial.cpu_limit_s, limit_metadata = compute_reference_limit(reference_s, self.reference_multiple, floor_s)
             trial.metadata |= limit_metadata
+
+    def _time_other_references(self, task: Task, language: str | None) -> float:
+        """Return the CPU seconds of the slowest other reference in this language, or 0 if none passes.
+
+        Other languages do not count: the time that Python needs would let a slow algorithm pass in C++.
+        """
+        references = [text for text in task.other_references if extract_code(text).language == language]
+        runs = [self._try_reference(replace(task, reference=text)) for text in references]
+        return max((run.cpu_s or 0.0 for run in runs), default=0.0)
 
     def _try_reference(self, task: Task) -> _ReferenceRun:
         """Return how the task's reference solution fares. The first thread to ask runs it, and the others wait."""
@@ -310,8 +321,11 @@ class ProgramVerifier(Verifier):
                 return _ReferenceRun(None, build_error=trial.error or trial.details), False
 
         failure = ": ".join(filter(None, (trial.status, trial.details, trial.error)))
-        consequence = "" if task.time_limit_s else ", so the default time limit applies"
-        _log.warning("prompt %s: the reference solution does not pass (%s)%s", task.id, failure, consequence)
+        if task.reference in task.other_references:
+            _log.info("prompt %s: one of its other_references does not pass (%s)", task.id, failure)
+        else:
+            consequence = "" if task.time_limit_s else ", so the default time limit applies"
+            _log.warning("prompt %s: the reference solution does not pass (%s)%s", task.id, failure, consequence)
         return _ReferenceRun(None), False
 
     def _explain_unbuildable(self, task: Task, language: Language) -> str:

@@ -54,7 +54,8 @@ def test_tasks_that_the_verifier_refuses_are_named_with_the_flag(tmp_path):
     (tmp_path / "tasks.jsonl").write_text(f"{json.dumps(GOOD)}\n{json.dumps(LACKING)}")
     command = ["data", "validate", str(tmp_path / "tasks.jsonl"), "--changes", "0"]
     refused, done = (CliRunner().invoke(build_app(command[:1]), [*command, *flag]) for flag in ([], ["--skip-bad"]))
-    assert (refused.exit_code, done.exit_code) == (2, 0), done.output
+    assert (refused.exit_code, done.exit_code) == (2, 1), done.output
+    assert "references: 1 of 2 pass" in done.output
     assert all(word in refused.output for word in ("task lacking", "numpy", "--skip-bad"))
     assert "could not be read or verified: 1" in done.output
 

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import json
+from contextlib import closing
 
 import pytest
+from typer.testing import CliRunner
 
+from haloforge.commands.cli import build_app
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Case
+from haloforge.core.records import Answer, Case
+from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.judge.verifiers import get_verifier
@@ -95,6 +99,51 @@ def test_a_package_of_the_newer_format_is_read_too(tmp_path):
     }
     (task,) = read_prompts(write_files(tmp_path, files))
     assert (task.time_limit_s, task.validator_flags, task.checker) == (3, "float_tolerance 1e-6", None)
+    assert task.memory_mb == 1024
+
+
+def test_without_a_stated_limit_a_slow_accepted_program_passes_and_other_languages_gain_no_time(tmp_path):
+    slow_python = "import time\nwhile time.process_time() < 0.3: pass\nprint(1)\n"
+    fast_c = '#include <stdio.h>\nint main(void) { puts("1"); }\n'
+    slow_c = "#include <time.h>\n" + fast_c.replace("puts", "while (clock() < 0.3 * CLOCKS_PER_SEC); puts")
+    files = {"problem.yaml": "", "statement/problem.md": "Print 1.", "data/secret/1.in": "", "data/secret/1.ans": "1"}
+    files |= {"submissions/accepted/a.c": fast_c, "submissions/accepted/b.py": slow_python}
+    write_prompts(tmp_path / "tasks.jsonl", read_prompts(write_files(tmp_path / "one", files)))
+    (task,) = read_prompts(tmp_path / "tasks.jsonl")
+
+    with closing(Judge("auto", {"reference_floor_s": 0.1, "reference_multiple": 1})) as judge:
+        answers = (f"```python\n{slow_python}```", f"```c\n{slow_c}```")
+        assert [judge.verify(Answer(text, task)).status for text in answers] == ["passed", "timeout"]
+
+
+def test_a_folder_may_mix_the_layouts_and_a_tracks_concepts_are_no_tasks(tmp_path):
+    write_files(tmp_path / "exercises/practice/leap", EXERCISE)
+    write_files(tmp_path / "concepts/basics", {".meta/config.json": '{"blurb": "C has types."}'})
+    write_files(tmp_path / "split", PACKAGE)
+    write_files(tmp_path / "echo", {"task.md": "Echo.", "1.in": "a", "1.out": "a"})
+    assert [task.id for task in read_prompts(tmp_path)] == ["echo", "exercism-c/leap", "split"]
+
+
+def test_an_exercises_example_is_not_among_the_files_that_an_answer_can_include(tmp_path):
+    files = {name.replace(".meta/e", "e"): text.replace(".meta/e", "e") for name, text in EXERCISE.items()}
+    (task,) = read_prompts(write_files(tmp_path / "leap", files))
+    assert ([*task.files], "% 4" in task.reference) == (["leap.h"], True)
+
+
+def test_stats_and_split_take_a_folder_and_name_the_tasks_that_they_leave_out(tmp_path, caplog):
+    write_files(tmp_path / "course/leap", EXERCISE)
+    not_unicode = {"data/secret/latin.in": b"\xe5", "data/secret/latin.ans": b"\xe5"}
+    write_files(tmp_path / "course/split", PACKAGE | not_unicode)
+    write_files(tmp_path / "course/guess", PACKAGE | {"problem.yaml": "type: interactive"})
+    folder = tmp_path / "course"
+
+    stats = CliRunner().invoke(build_app(["data"]), ["data", "stats", str(folder)])
+    assert ("prompts: 2;" in stats.output, "folder guess" in caplog.text) == (True, True), stats.output
+
+    split = CliRunner().invoke(build_app(["data"]), ["data", "split", str(folder), "--held-out", "0.5"])
+    assert split.exit_code == 0, split.output
+    written = read_prompts(tmp_path / "train.jsonl") + read_prompts(tmp_path / "heldout.jsonl")
+    assert sorted(written, key=lambda task: task.id) == read_prompts(folder, bad=BadRows(skip=True))
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.tasks.prompts import parse_prompt
+from haloforge.judge.tasks.answers import read_answers
+from haloforge.judge.tasks.prompts import parse_prompt, read_prompts
 
 QUESTION = {"prompt": [{"role": "user", "content": "How many diagonals has a convex polygon with 9 sides?"}]}
 REQUEST = {"prompt": "Write a function add."}
@@ -44,8 +45,31 @@ def test_a_field_whose_meaning_is_unclear_is_refused_by_its_name(row, name):
         parse_prompt(row)
 
 
-def test_a_blank_label_counts_as_empty_tests():
-    assert parse_prompt(QUESTION | {"label": ""}).origin.empty_field == "label"
+@pytest.mark.parametrize("read", [read_prompts, read_answers])
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("rows.csv", "prompt,Target,completion\nWhat is 2 + 2?,4,4\nWhat is 3 + 3?,,int main() {}\n"),
+        ("rows.csv", "prompt,completion,target\nWhat is 3 + 3?,int main() {}\n"),
+        ("rows.jsonl", '{"prompt": "What is 3 + 3?", "target": "", "completion": "int main() {}"}'),
+        ("rows.jsonl", '{"prompt": "What is 3 + 3?", "target": null, "completion": "int main() {}"}'),
+        ("rows.jsonl", '{"prompt": "What is 3 + 3?", "target": NaN, "completion": "int main() {}"}'),
+        ("rows.yaml", "- prompt: What is 3 + 3?\n  target:\n  completion: int main() {}\n"),
+    ],
+)
+def test_a_blank_expected_answer_is_refused_by_its_name(tmp_path, read, name, text):
+    (tmp_path / name).write_text(text)
+    with pytest.raises(BadInput, match="'target' is empty"):
+        read(tmp_path / name)
+
+
+@pytest.mark.parametrize("fields", [{"language": "c"}, {"tests_kind": "compile_only"}, {"tests": MAIN}])
+def test_a_programming_task_may_share_a_table_with_questions(fields):
+    assert parse_prompt(REQUEST | fields | {"answer": None}).solution is None
+
+
+def test_blank_test_code_counts_as_empty_tests():
+    assert parse_prompt(REQUEST | {"c_test": ""}).origin.empty_field == "c_test"
 
 
 def test_the_field_stays_metadata_for_a_custom_verifier_and_where_the_row_asks_for_that():

@@ -10,6 +10,7 @@ verdict on the example, once the framework is compiled.
 from __future__ import annotations
 
 import argparse
+import difflib
 import json
 import re
 import statistics
@@ -74,6 +75,13 @@ def format_reply(answer: Files, language: str) -> str:
     return "\n".join(f"{name}:\n```{language}\n{answer[name].rstrip()}\n```\n" for name in sorted(answer, reverse=True))
 
 
+def format_change(example: Files, mutant: Files) -> str:
+    before = "".join(example.values()).splitlines()
+    after = "".join(mutant.values()).splitlines()
+    _, _, *changes = difflib.unified_diff(before, after, n=0, lineterm="")  # the first two lines name the files
+    return "\n".join(changes)
+
+
 def compare(folder: Path, task: Task, verifier: GCCVerifier, counts: Counter[str]) -> tuple[float, float, float]:
     """Count the verdicts on an exercise's answers. Return the CPU seconds of clean build, rebuild and verdict."""
     language = task.language or ""
@@ -95,6 +103,8 @@ def compare(folder: Path, task: Task, verifier: GCCVerifier, counts: Counter[str
         counts["different verdicts"] += verdict.success != passes
         if verdict.success != passes:
             print(f"{task.id}, {kind}: own build passes: {passes}; haloforge: {verdict.status}, {verdict.details}")
+        elif passes and kind == "mutant":
+            print(f"{task.id}: both pass the mutant\n{format_change(answers['example'], answers['mutant'])}")
     return clean_s, own["example"][1], ours["example"].cpu_s
 
 

@@ -61,7 +61,7 @@ class Clock(TrainerCallback):
         add_to_timeline(self.folder, Checkpoint(name, self.last_saved, state.global_step * SAMPLES_PER_STEP))
 
 
-def build_settings(folder: Path, rate: float, use_vllm: bool) -> GRPOConfig:
+def build_settings(folder: Path, rate: float) -> GRPOConfig:
     return GRPOConfig(
         output_dir=str(folder),
         max_steps=100_000,  # the clock ends the training
@@ -78,7 +78,7 @@ def build_settings(folder: Path, rate: float, use_vllm: bool) -> GRPOConfig:
         model_init_kwargs={"dtype": torch.float32},
         bf16=False,
         use_cpu=not torch.cuda.is_available(),
-        use_vllm=use_vllm,
+        use_vllm=True,
         vllm_mode="colocate",
         vllm_max_model_length=1024,
         logging_steps=1,
@@ -89,7 +89,7 @@ def build_settings(folder: Path, rate: float, use_vllm: bool) -> GRPOConfig:
 
 
 def fit_vllm_to_cpu() -> None:
-    """TRL passes vLLM no dtype, so it would emulate BF16, after minutes of compiling. No setting of TRL changes that."""
+    """TRL has no setting for vLLM's dtype or eager mode. Without them a CPU compiles, and may emulate BF16."""
     from trl.generation import vllm_generation
 
     vllm_generation.LLM = partial(vllm_generation.LLM, dtype="float32", enforce_eager=True)
@@ -102,17 +102,16 @@ def main() -> None:
     parser.add_argument("output", type=Path)
     parser.add_argument("--rate", type=float, required=True)
     parser.add_argument("--minutes", type=float, required=True)
-    parser.add_argument("--vllm", action="store_true", help="sample with vLLM instead of transformers")
     arguments = parser.parse_args()
 
-    if arguments.vllm and not torch.cuda.is_available():
+    if not torch.cuda.is_available():
         fit_vllm_to_cpu()
 
     clock = Clock(arguments.output, arguments.minutes)
     trainer = GRPOTrainer(
         arguments.model,
         reward_funcs=make_code_reward("auto", cache=False),
-        args=build_settings(arguments.output, arguments.rate, arguments.vllm),
+        args=build_settings(arguments.output, arguments.rate),
         train_dataset=Dataset.from_list(load_rows(arguments.tasks)),
         peft_config=LoraConfig(r=OURS.lora.r, lora_alpha=OURS.lora.alpha, target_modules="all-linear"),
         callbacks=[clock],

@@ -1,0 +1,128 @@
+"""Minutes from the typed command to 45% of the repairs' dev tasks: haloforge beside TRL's GRPOTrainer.
+
+    taskset -c 0 python -m benchmarks.bench_pace train.jsonl dev.jsonl FOLDER
+
+TRL gets the same reward, LoRA and temperature, with vLLM and a warm-up. It tries three learning rates for 15 minutes
+each, and the best one goes on to 60. haloforge runs with its defaults. Both sides' checkpoints are scored afterwards.
+The benchmark takes about two hours, and goes on after an interruption.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import subprocess
+import sys
+from collections.abc import Sequence
+from itertools import pairwise
+from pathlib import Path
+from statistics import fmean
+from typing import NamedTuple
+
+from benchmarks.learning.studies import Study, print_table, read_greedy_scores
+from benchmarks.machine import machine
+from benchmarks.pace import our_job
+from benchmarks.pace.timeline import Checkpoint, read_timeline
+from haloforge.core.cpus import count_cpus
+from haloforge.processes.tuning import THREAD_WAITING, preload_jemalloc
+
+MODEL = "ibm-granite/granite-4.0-350m"
+TARGET = 0.45
+RATES = ("5e-5", "1e-4", "2e-4")
+TRIAL_MINUTES = 15
+TRL_MINUTES = 60
+OUR_CHECKPOINTS = 2
+VLLM_ON_CPU = {"VLLM_CPU_KVCACHE_SPACE": "1", "VLLM_CPU_OMP_THREADS_BIND": "nobind", "TORCHDYNAMO_DISABLE": "1"}
+
+
+class Point(NamedTuple):
+    checkpoint: Checkpoint
+    rate: float
+    """The share of the dev tasks that its greedy answers solve."""
+
+
+def find_arrival(curve: Sequence[Point]) -> float | None:
+    """Return the minutes to the first of two checkpoints in a row that reach the target. One alone may be luck."""
+    for first, second in pairwise(curve):
+        if min(first.rate, second.rate) >= TARGET:
+            return first.checkpoint.minutes
+    return None
+
+
+def describe_ratio(ours: Sequence[Point], theirs: Sequence[Point]) -> str:
+    our_minutes = find_arrival(ours)
+    if our_minutes is None:
+        return f"haloforge has not reached {TARGET:.0%} twice in a row"
+
+    their_minutes = find_arrival(theirs)
+    if their_minutes is not None:
+        ratio = their_minutes / our_minutes
+        return f"haloforge {our_minutes:.1f} min, TRL {their_minutes:.1f} min: {ratio:.1f} times sooner"
+
+    # At best, TRL's last checkpoint is the first of two.
+    bound = theirs[-1].checkpoint.minutes
+    return f"haloforge {our_minutes:.1f} min, TRL {bound:.1f} or more: at least {bound / our_minutes:.1f} times sooner"
+
+
+class Race(Study):
+    def __init__(self, training_tasks: Path, dev_tasks: Path, folder: Path) -> None:
+        super().__init__(folder)
+        self.training_tasks = training_tasks
+        self.dev_tasks = dev_tasks
+
+    def train_trl(self, rate: str, minutes: float) -> Path:
+        folder = self.folder / f"trl-{rate}"
+        if any(checkpoint.minutes >= minutes for checkpoint in read_timeline(folder)):
+            return folder
+
+        # TRL gets the settings of threads and allocator that haloforge's processes have.
+        tuning = {"OMP_NUM_THREADS": str(count_cpus())} | THREAD_WAITING | preload_jemalloc() | VLLM_ON_CPU
+        command = [sys.executable, "-m", "benchmarks.pace.trl_job", MODEL, str(self.training_tasks), str(folder)]
+        subprocess.run([*command, f"--rate={rate}", f"--minutes={minutes}"], env=os.environ | tuning, check=True)
+        return folder
+
+    def score(self, name: str, model: str | Path) -> float:
+        result = self.measure(name, "--model", model, "--tasks", self.dev_tasks, "--samples", "0")
+        return fmean(read_greedy_scores(result).values())
+
+    def score_checkpoint(self, folder: Path, checkpoint: Checkpoint) -> Point:
+        return Point(checkpoint, self.score(f"{folder.name}-{checkpoint.name}", folder / checkpoint.name))
+
+    def score_curve(self, folder: Path) -> list[Point]:
+        return [self.score_checkpoint(folder, checkpoint) for checkpoint in read_timeline(folder)]
+
+    def try_rate(self, rate: str) -> Point:
+        folder = self.train_trl(rate, TRIAL_MINUTES)
+        last = next(checkpoint for checkpoint in read_timeline(folder) if checkpoint.minutes >= TRIAL_MINUTES)
+        return self.score_checkpoint(folder, last)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("train", type=Path)
+    parser.add_argument("dev", type=Path)
+    parser.add_argument("folder", type=Path)
+    arguments = parser.parse_args()
+    race = Race(arguments.train, arguments.dev, arguments.folder)
+
+    trials = {rate: race.try_rate(rate) for rate in RATES}
+    best_rate = max(RATES, key=lambda rate: trials[rate].rate)
+    theirs = race.score_curve(race.train_trl(best_rate, TRL_MINUTES))
+
+    our_job.train(MODEL, race.training_tasks, race.folder / "haloforge", OUR_CHECKPOINTS)
+    ours = race.score_curve(race.folder / "haloforge")
+
+    curves = {"haloforge": ours}
+    for rate in RATES:
+        curves[f"TRL at {rate}"] = theirs if rate == best_rate else [trials[rate]]
+    rows = [["base model", "", "", f"{race.score('base', MODEL):.1%}"]]
+    for name, curve in curves.items():
+        rows += [[name, f"{saved.minutes:.1f}", f"{saved.samples:,}", f"{rate:.1%}"] for saved, rate in curve]
+
+    print(machine())
+    print_table(["trainer", "minutes", "samples", "dev tasks solved"], rows)
+    print(f"\nTo {TARGET:.0%}: {describe_ratio(ours, theirs)}")
+
+
+if __name__ == "__main__":
+    main()

@@ -2,9 +2,9 @@
 
     python -m benchmarks.bench_night [--nights 1000]
 
-Rates come from the real decision functions on outcomes in memory. Times come from three nights of the real loop for
-each size of file: a healthy one, one with harmful references, and one with a collapse. The exit code is 1 if an aim is
-missed.
+Rates come from the real decision functions on outcomes in memory. Times come from the real loop, for each size of file:
+a healthy night, a healthy hour, a night with harmful references, and one with a collapse. The exit code is 1 if an aim
+is missed.
 """
 
 from __future__ import annotations
@@ -50,6 +50,7 @@ AIMS = {
     "memorising": Aim("… with a learner that only memorises", "%", AT_MOST, small=3, large=3),
     "time used": Aim("time used", "%", AT_LEAST, small=90, large=90),
     "evaluation": Aim("… of which validation and test", "%", AT_MOST, small=15, large=15),
+    "one hour": Aim("… and in a job of one hour", "%", AT_MOST, small=20, large=20),
     "harmful": Aim("time on harmful references", " h", AT_MOST, small=1, large=1),
     "collapse": Aim("time after a collapse", " h", AT_MOST, small=1, large=1),
 }
@@ -77,6 +78,7 @@ def measure_times(size: int) -> dict[str, float]:
     logging.getLogger("haloforge").setLevel(logging.ERROR)
     with tempfile.TemporaryDirectory() as scratch:
         healthy = play_night(learners.HEALTHY, size, Path(scratch, "healthy"))
+        short = play_night(learners.HEALTHY, size, Path(scratch, "short"), seconds=HOUR)
         # These two end sooner, because what they measure is over by then.
         harmful = play_night(learners.HARMFUL_REFERENCES, size, Path(scratch, "harmful"), seconds=3 * HOUR)
         collapsing = play_night(learners.COLLAPSING, size, Path(scratch, "collapsing"), seconds=5 * HOUR)
@@ -84,6 +86,7 @@ def measure_times(size: int) -> dict[str, float]:
     return {
         "time used": 100 * healthy.seconds / NIGHT_S,
         "evaluation": 100 * healthy.validation_and_test_s / healthy.seconds,
+        "one hour": 100 * short.validation_and_test_s / short.seconds,
         "harmful": harmful.references_s / HOUR,
         "collapse": collapsing.broken_s / HOUR,
     }

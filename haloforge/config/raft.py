@@ -332,10 +332,12 @@ class EvaluationBlock(Block):
     others are test sets, which are only reported. Unset: both are split off the run's tasks
     (docs/concepts/night.md#one-split)."""
     holdout: ShareBelowOne | None = None
-    """Share of the run's tasks that becomes the test set, if none is named; unset: a tenth, at most 400."""
+    """Share of the run's tasks that becomes the test set, if none is named; unset: a tenth, at most 400, of
+    which a time limit may leave fewer to evaluate (docs/concepts/night.md#within-a-time-limit)."""
     validation_share: ShareBelowOne | None = None
     """Share of the run's tasks that becomes the validation set, if none is named; unset: a fifth, at most 400, and none
-    if there are fewer than 50 tasks. 0: the last checkpoint is selected, and there are no SFT epochs."""
+    if there are fewer than 50 tasks; a time limit may leave fewer to evaluate. 0: the last checkpoint is selected, and
+    there are no SFT epochs."""
     samples: Count | None = None
     """Samples per held-out prompt at T = 1.0, for pass@1; 0: only the greedy answer, which takes the least time.
     Unset: 4 if the run has no deadline, and the answers are at most 256 and 5% of a cycle's samples; else 0."""

@@ -107,8 +107,9 @@ def run_job(
         log.info("live page: %s", format_command("haloforge", "ui", folder.path))
         has_new_reward = _compare_identities(folder, config, prepared)
 
-        num_cycles = prepared.make_curriculum(config, folder).count_cycles(deadline)
-        if forecast_s is not None or has_new_reward or not is_finished(folder, config, num_cycles):
+        curriculum = prepared.make_curriculum(config, folder)
+        num_cycles = curriculum.count_cycles(deadline)
+        if forecast_s is not None or has_new_reward or not is_finished(folder, config, curriculum, num_cycles):
             sheet.carry_over(folder.statistics["run"].get("seconds", {}))
             run_with_restarts(attempt, folder.path)
             folder.save_seconds(sheet)

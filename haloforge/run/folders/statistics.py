@@ -281,6 +281,7 @@ class Statistics(TypedDict):
     identity         its settings and digests
     name, base       the folder's name, and the base model's folder
     split, left_out  the tasks that are held out, and those that cannot be verified
+    evaluated        by set, the number of its tasks that are evaluated, where a time limit has cut it
     schedule         its learning rates and temperature (haloforge.config.schedule)
     interval         the number of samples between two validations
     num_cycles       what the latest command trained up to; None: its deadline

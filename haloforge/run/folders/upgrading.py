@@ -28,6 +28,7 @@ from haloforge.run.folders.statistics import (
     make_split,
 )
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
+from haloforge.run.rollout.abstention import is_abstention
 
 
 class Folder(Protocol):
@@ -73,6 +74,24 @@ def upgrade_files(folder: Folder) -> None:
     _rename_cycle_files(folder)
     if get_split(folder.statistics)["validation_set"]:
         _copy_validation_files(folder)
+
+
+def has_outdated_figures(folder: Folder, identity: dict[str, Any]) -> bool:
+    """Whether the held-out figures must be computed anew, before a command stores this identity.
+
+    Releases up to 0.5.0 left out the answers on which the user's reward abstained. They stored no digest of it.
+    """
+    if "reward_digest" not in identity or "reward_digest" in folder.statistics["run"].get("identity", {}):
+        return False
+
+    statistics = folder.statistics
+    checkpoints = [Checkpoint(entry["cycle"]) for entry in statistics["cycles"]]
+    checkpoints += map(get_checkpoint, statistics["checkpoints"])
+    for checkpoint in checkpoints:
+        for _, verdicts in (folder.validation_rows(checkpoint), folder.evaluation_rows(checkpoint)):
+            if any(is_abstention(row["status"], row.get("trust")) for row in verdicts.read()):
+                return True
+    return False
 
 
 def _recover_schedule(identity: dict[str, Any]) -> dict[str, Any]:

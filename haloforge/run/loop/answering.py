@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import time
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import groupby
 from typing import Literal
 
@@ -27,6 +29,11 @@ class Answering:
     config: RaftConfig
     monitor: Monitor
     deadline: Deadline | None
+    _seconds: dict[tuple[StageName, Checkpoint], float] = field(default_factory=lambda: defaultdict(float))
+
+    def get_seconds(self, name: StageName, checkpoint: Checkpoint) -> float:
+        """Return how long this command has been answering for a checkpoint's stage, in one call or several."""
+        return self._seconds[name, checkpoint]
 
     def make_greedy_request(self, task: Task, cycle: int) -> SampleRequest:
         return SampleRequest(
@@ -56,12 +63,15 @@ class Answering:
         stage = self.monitor.make_stage(name, checkpoint.cycle, total=len(requests))
         runner = replace(self.runner, in_flight=self.config.in_flight)  # one engine answers all of them
 
+        start_time = time.monotonic()
         try:
             async with keep_deadline(self.deadline), self.weights.pin_checkpoint(checkpoint):
                 with self.monitor.sheet.spend("evaluate"):
                     rollout = await runner.run_stage(stage, self.monitor.progress, requests, tasks, files)
         except TimeIsUp:
             return _keep_finished_beginning(requests, files)
+        finally:
+            self._seconds[name, checkpoint] += time.monotonic() - start_time
         return rollout.verified
 
     async def score_stored(

@@ -11,20 +11,19 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from haloforge.core.files import RowFile, format_json_line, write_text
+from haloforge.core.files import format_json_line, write_text
 from haloforge.run.folders.layouts import EARLIER_REWARDS_FOLDER
 from haloforge.run.folders.run import (
     EVALUATION_FILES,
     FORECAST_FILES,
     TRAINING_FILES,
     VALIDATION_FILES,
-    RolloutFiles,
     RunFolder,
 )
 from haloforge.run.folders.statistics import Checkpoint, get_checkpoint, get_whole_figures, list_reward_changes
+from haloforge.run.folders.upgrading import has_outdated_figures
 from haloforge.run.loop.resuming import count_trained_cycles
 from haloforge.run.loop.training_tasks import parse_prompt_id
-from haloforge.run.rollout.abstention import is_abstention
 from haloforge.run.verifier_settings import has_reward_changed
 
 log = logging.getLogger("haloforge")
@@ -47,8 +46,8 @@ def store_identity(folder: RunFolder, identity: dict[str, Any]) -> None:
         changes = list_reward_changes(folder.statistics)
         _set_verdicts_aside(folder, open_cycle, folder.path / EARLIER_REWARDS_FOLDER / str(len(changes) + 1))
         run["reward_changes"] = [*changes, {"cycle": open_cycle, "update": len(folder.read_updates([open_cycle])) + 1}]
-    elif "reward_digest" not in run.get("identity", {}) and "reward_digest" in identity and _has_abstentions(folder):
-        _forget_figures(folder)  # earlier releases left abstentions out of the means; the verdicts stay
+    elif has_outdated_figures(folder, identity):
+        _forget_figures(folder)  # the verdicts stay
 
     run["identity"] = identity
     folder.save()
@@ -69,20 +68,12 @@ def _forget_figures(folder: RunFolder) -> None:
     folder.save()
 
 
-def _list_verdict_files(folder: RunFolder, *kinds: RolloutFiles) -> list[Path]:
-    return [file for kind in kinds for file in folder.path.glob(f"cycle_*_{kind.verdicts}*.jsonl")]
-
-
-def _has_abstentions(folder: RunFolder) -> bool:
-    files = _list_verdict_files(folder, VALIDATION_FILES, EVALUATION_FILES)
-    return any(is_abstention(row["status"], row.get("trust")) for file in files for row in RowFile(file).read())
-
-
 def _set_verdicts_aside(folder: RunFolder, open_cycle: int, into: Path) -> None:
     """Move away the verdicts on held-out answers, and on the samples that no update has used yet."""
     into.mkdir(parents=True, exist_ok=True)
-    for file in _list_verdict_files(folder, VALIDATION_FILES, EVALUATION_FILES, FORECAST_FILES):
-        file.replace(into / file.name)
+    for kind in (VALIDATION_FILES, EVALUATION_FILES, FORECAST_FILES):
+        for file in list(folder.path.glob(f"cycle_*_{kind.verdicts}*.jsonl")):
+            file.replace(into / file.name)
 
     verdicts = folder.rows(open_cycle, TRAINING_FILES.verdicts)
     if verdicts.path.exists():

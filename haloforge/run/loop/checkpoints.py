@@ -6,7 +6,6 @@ The selection logic is in decisions.py. This file gives it the scores from the r
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
@@ -31,6 +30,7 @@ from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.cycle_display import CycleDisplay
 from haloforge.run.loop.decisions import Candidate, Lineage, choose_interval, is_validation_due
 from haloforge.run.loop.final_model import link_final_model, remove_unneeded_models, write_model_card
+from haloforge.run.loop.held_out import HeldOut
 from haloforge.run.loop.resuming import find_average
 from haloforge.run.loop.training_tasks import parse_prompt_id
 from haloforge.run.reports.tables import note_unscored
@@ -46,13 +46,16 @@ log = logging.getLogger("haloforge")
 
 @dataclass
 class Checkpoints:
-    tasks: Mapping[str, Task]
-    """The validation tasks. Without any, all checkpoints tie, so the newest is selected."""
+    held_out: HeldOut
     answering: Answering
     config: RaftConfig
     folder: RunFolder
     leader: RunFolder
     """The run whose interval and starting point apply (sources/curriculum.py)."""
+
+    @property
+    def tasks(self) -> Mapping[str, Task]:
+        return self.held_out.validation
 
     @property
     def expected_seconds(self) -> float:
@@ -63,8 +66,9 @@ class Checkpoints:
 
     async def validate_start(self) -> None:
         """Store the run's validation interval, and score the starting model. Any validation may raise TimeIsUp."""
-        interval = self.leader.statistics["run"].get("interval")
-        interval = interval or choose_interval(len(self.tasks), self.config.in_flight)
+        # The interval follows from the whole set, so that it does not depend on timing.
+        own_interval = choose_interval(len(self.held_out.whole_validation), self.config.in_flight)
+        interval = self.leader.statistics["run"].get("interval") or own_interval
         self.folder.statistics["run"].setdefault("interval", interval)
 
         if not self._entries:
@@ -253,14 +257,13 @@ class Checkpoints:
 
         checkpoint = get_checkpoint(entry)
         requests = [self.answering.make_greedy_request(task, checkpoint.cycle) for task in self.tasks.values()]
-        start_time = time.monotonic()
         verified = await self.answering.answer(
             "validate", checkpoint, requests, self.folder.validation_rows(checkpoint)
         )
         if len(verified) < len(requests):
             log.warning("the deadline came before this model was validated; the same command resumes from here")
             raise TimeIsUp
-        entry["seconds"] = {"validate": time.monotonic() - start_time}
+        entry["seconds"] = {"validate": self.answering.get_seconds("validate", checkpoint)}
 
         return self._record_scores(entry)
 

@@ -7,7 +7,6 @@ table.
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from operator import itemgetter
@@ -30,6 +29,7 @@ from haloforge.run.folders.statistics import (
 )
 from haloforge.run.loop.answering import Answering
 from haloforge.run.loop.final_model import write_model_card
+from haloforge.run.loop.held_out import HeldOut
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.sources.curriculum import Curriculum
 from haloforge.run.loop.training_tasks import shuffle_ids
@@ -51,7 +51,7 @@ CHEAP_SHARE = 0.05
 
 @dataclass(frozen=True)
 class Evaluator:
-    held_out: Mapping[str, Mapping[str, Task]]
+    held_out: HeldOut
     answering: Answering
     curriculum: Curriculum
     config: RaftConfig
@@ -108,16 +108,16 @@ class Evaluator:
         settings = self.config.evaluation
         samples = settings.samples
         if samples is None:
-            is_few = (1 + DEFAULT_SAMPLES) * sum(map(len, self.held_out.values())) <= MAX_DEFAULT_ANSWERS
-            first_sampled = self.folder.first_sampled_cycle
-            is_cheap = is_few and not self.answering.deadline and self._is_cheap(1 + DEFAULT_SAMPLES, first_sampled)
+            is_few = (1 + DEFAULT_SAMPLES) * sum(map(len, self.held_out.sets.values())) <= MAX_DEFAULT_ANSWERS
+            cycle_size = self.curriculum.count_regular_samples()
+            is_cheap = is_few and not self.answering.deadline and self._is_cheap(1 + DEFAULT_SAMPLES, cycle_size)
             samples = DEFAULT_SAMPLES if is_cheap or settings.base_temperatures else 0
 
         extra_temperatures = settings.base_temperatures if cycle == 0 else ()
         return [0.0] + [temperature for temperature in (1.0, *extra_temperatures) for _ in range(samples)]
 
     def collect_held_out(self) -> dict[str, Task]:
-        return {id_: task for members in self.held_out.values() for id_, task in members.items()}
+        return {id_: task for members in self.held_out.sets.values() for id_, task in members.items()}
 
     def _is_due(self, cycle: int) -> bool:
         entry = self.folder.cycle(cycle)
@@ -129,10 +129,10 @@ class Evaluator:
             return False
 
         is_asked_for = settings != EvaluationBlock() and not self.curriculum.is_trial(cycle)
-        return is_asked_for or self._is_cheap(1, cycle) or self._can_afford()
+        return is_asked_for or self._is_cheap(1, self.curriculum.count_samples(cycle)) or self._can_afford()
 
-    def _is_cheap(self, answers: int, cycle: int) -> bool:
-        return answers * len(self.collect_held_out()) <= CHEAP_SHARE * self.curriculum.count_samples(cycle)
+    def _is_cheap(self, answers: int, cycle_size: int) -> bool:
+        return answers * len(self.collect_held_out()) <= CHEAP_SHARE * cycle_size
 
     def _can_afford(self) -> bool:
         """Whether evaluation stays within MAX_TIME_SHARE after two more: this one and the run's final one."""
@@ -143,7 +143,7 @@ class Evaluator:
     async def _measure(self, checkpoint: Checkpoint) -> None:
         """Measure the held-out sets. At the deadline, record what is finished and raise TimeIsUp."""
         entry = find_test_figures(self.folder.statistics, checkpoint)
-        if not self.held_out or get_whole_figures(entry):
+        if not self.held_out.sets or get_whole_figures(entry):
             return
 
         requests = list(self._make_requests(checkpoint.cycle))
@@ -154,10 +154,9 @@ class Evaluator:
         elif get_split(self.folder.statistics)["validation_set"]:
             _reuse_samples(self.folder.validation_rows(checkpoint)[0], samples, requests)
 
-        start_time = time.monotonic()
         verified = await self.answering.answer("evaluate", checkpoint, requests, [samples, verdicts])
 
-        entry.setdefault("seconds", {})["evaluate"] = time.monotonic() - start_time
+        entry.setdefault("seconds", {})["evaluate"] = self.answering.get_seconds("evaluate", checkpoint)
         entry.pop("eval_unfinished", None)
         self._record_figures(checkpoint, verified)
 
@@ -173,7 +172,8 @@ class Evaluator:
         _, start_verdicts = self.folder.evaluation_rows(Checkpoint(0))
         floor = read_floor(start_verdicts)
         entry["eval"] = {
-            name: _summarise(verified, members, groups.get(name, {}), floor) for name, members in self.held_out.items()
+            name: _summarise(verified, members, groups.get(name, {}), floor)
+            for name, members in self.held_out.sets.items()
         }
         rates = "; ".join(f"{name} {_format_rates(figures)}" for name, figures in entry["eval"].items())
         log.info("held-out prompts %s: %s", checkpoint.moment, rates)

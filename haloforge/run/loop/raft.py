@@ -25,6 +25,7 @@ async def run_raft(run: RaftRun) -> Statistics:
     await run.resume()
 
     with suppress(TimeIsUp):  # the next command finishes an evaluation that the deadline interrupts
+        await run.evaluated_tasks.fit_to_deadline(run.curriculum.leader)
         await score_again(run)
         await run.checkpoints.validate_start()
         await run.evaluator.complete_cycle(0)
@@ -39,7 +40,7 @@ async def run_raft(run: RaftRun) -> Statistics:
         await run.evaluator.evaluate_selected()
 
     await run.close()
-    stop_if_nothing_kept(run.folder, run.config)
+    stop_if_nothing_kept(run.folder, run.config, run.curriculum)
     return run.folder.statistics
 
 
@@ -54,7 +55,7 @@ async def score_again(run: RaftRun) -> None:
 
 async def train_cycles(run: RaftRun) -> Cycle | None:
     """Train the remaining cycles. If the deadline interrupts one, return that cycle."""
-    for number in schedule_cycles(run.folder, run.config, run.num_cycles):
+    for number in schedule_cycles(run.folder, run.config, run.curriculum, run.num_cycles):
         if not is_cycle_trained(run.folder, number):
             cycle = await train_updates(run, number)
             if not cycle.is_finished:

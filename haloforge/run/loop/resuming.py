@@ -44,6 +44,10 @@ def is_cycle_complete(folder: RunFolder, cycle: int) -> bool:
     return evaluated and is_cycle_trained(folder, cycle)
 
 
+def count_complete_cycles(folder: RunFolder) -> int:
+    return max((entry["cycle"] for entry in folder.statistics["cycles"] if entry.get("complete")), default=0)
+
+
 def count_trained_cycles(folder: RunFolder) -> int:
     count = 0
     while is_cycle_trained(folder, count + 1):

@@ -26,6 +26,7 @@ from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.cycle_display import CycleDisplay
 from haloforge.run.loop.evaluation import Evaluator
 from haloforge.run.loop.final_model import remove_unneeded_models
+from haloforge.run.loop.held_out import HeldOut
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import Generator, Trainer
 from haloforge.run.loop.rollback import RollbackGuard
@@ -129,8 +130,12 @@ class RaftRun:
         return Answering(self.rollout_runner, self.weights, self.config, self.monitor, self.deadline)
 
     @cached_property
+    def evaluated_tasks(self) -> HeldOut:
+        return HeldOut(self.validation, self.held_out, self.answering, self.folder)
+
+    @cached_property
     def checkpoints(self) -> Checkpoints:
-        return Checkpoints(self.validation, self.answering, self.config, self.folder, self.curriculum.leader)
+        return Checkpoints(self.evaluated_tasks, self.answering, self.config, self.folder, self.curriculum.leader)
 
     @cached_property
     def rollback_guard(self) -> RollbackGuard:
@@ -138,7 +143,7 @@ class RaftRun:
 
     @cached_property
     def evaluator(self) -> Evaluator:
-        return Evaluator(self.held_out, self.answering, self.curriculum, self.config, self.folder, self.monitor)
+        return Evaluator(self.evaluated_tasks, self.answering, self.curriculum, self.config, self.folder, self.monitor)
 
     def get_training_deadline(self, margin: float = MEASUREMENT_MARGIN) -> Deadline | None:
         """Return when training must end, so that the last validation and the test of the selected model still fit."""

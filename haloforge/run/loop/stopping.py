@@ -15,7 +15,8 @@ from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import is_dropped
 from haloforge.run.loop.cycle import Cycle
-from haloforge.run.loop.resuming import is_cycle_complete
+from haloforge.run.loop.resuming import count_complete_cycles, is_cycle_complete
+from haloforge.run.loop.sources.curriculum import Curriculum
 from haloforge.run.loop.update_planning import Update
 from haloforge.run.reports import skip_reasons
 
@@ -25,49 +26,30 @@ TIMED_UPDATES = 3
 """The next update is expected to take as long as the longest of this many before it."""
 
 
-def count_cycles(folder: RunFolder, config: RaftConfig, deadline: Deadline | None) -> int | None:
-    """Return the number of cycles that this command trains up to. None: it trains until the deadline."""
-    if config.raft.num_cycles:
-        return config.raft.num_cycles
-    if deadline and config.generation.temperature_start is None:
-        return None
-
-    # An earlier command may have trained more cycles than the default. If so, finish the one that it had begun.
-    begun = _count_complete_cycles(folder) + folder.is_mid_cycle
-    return max(config.cycles_without_deadline, begun)
-
-
-def _count_complete_cycles(folder: RunFolder) -> int:
-    return max((entry["cycle"] for entry in folder.statistics["cycles"] if entry.get("complete")), default=0)
-
-
-def count_cycles_with_updates(folder: RunFolder) -> int:
-    complete = _count_complete_cycles(folder)
-    return complete + bool(folder.read_updates([complete + 1]))
-
-
 def _number_cycles(num_cycles: int | None) -> Iterator[int]:
     return itertools.islice(itertools.count(1), num_cycles)
 
 
-def schedule_cycles(folder: RunFolder, config: RaftConfig, num_cycles: int | None) -> Iterator[int]:
+def schedule_cycles(
+    folder: RunFolder, config: RaftConfig, curriculum: Curriculum, num_cycles: int | None
+) -> Iterator[int]:
     """Yield the number of each remaining cycle, checking the stop rules after each."""
     for cycle in _number_cycles(num_cycles):
         if not is_cycle_complete(folder, cycle):
             yield cycle
-            if _has_kept_nothing(folder, cycle) and not folder.has_warm_start:
+            if _has_kept_nothing(folder, cycle) and curriculum.must_keep_samples:
                 return  # `stop_if_nothing_kept` says why
-        if _ends_after(folder, config, cycle):
+        if _ends_after(folder, config, curriculum, cycle):
             return
 
 
-def is_finished(folder: RunFolder, config: RaftConfig, num_cycles: int | None) -> bool:
+def is_finished(folder: RunFolder, config: RaftConfig, curriculum: Curriculum, num_cycles: int | None) -> bool:
     """Whether the run folder has every cycle that is asked for, and its model is tested. Logs each complete cycle."""
     for cycle in _number_cycles(num_cycles):
         if not is_cycle_complete(folder, cycle):
             return False
         log.info("Cycle %d already complete, skipping...", cycle)
-        if _ends_after(folder, config, cycle):
+        if _ends_after(folder, config, curriculum, cycle):
             break
     return not folder.statistics["run"].get("is_open")
 
@@ -107,10 +89,12 @@ def announce_end(cycle: Cycle) -> None:
     )
 
 
-def _ends_after(folder: RunFolder, config: RaftConfig, cycle: int) -> bool:
-    if folder.has_warm_start and _has_kept_nothing(folder, cycle):
+def _ends_after(folder: RunFolder, config: RaftConfig, curriculum: Curriculum, cycle: int) -> bool:
+    if _has_kept_nothing(folder, cycle) and not curriculum.must_keep_samples:
         log.info("RAFT found nothing to train on in cycles %d and %d, so the run ends here", cycle - 1, cycle)
         return True
+    if curriculum.is_trial(cycle):
+        return False  # a regression ends the trial, and the run goes on
     return stops_early(folder, config.early_stopping, cycle)
 
 
@@ -120,7 +104,7 @@ def _has_kept_nothing(folder: RunFolder, cycle: int) -> bool:
 
 def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> bool:
     """Whether, up to `cycle`, too many evaluations in a row brought no new best rate on the validation tasks."""
-    if not rule.enabled or cycle < folder.first_sampled_cycle:  # validation ends the cycles before it
+    if not rule.enabled:
         return False
 
     best = float("-inf")
@@ -145,10 +129,10 @@ def stops_early(folder: RunFolder, rule: RaftEarlyStoppingBlock, cycle: int) -> 
     return without_gain >= rule.patience
 
 
-def stop_if_nothing_kept(folder: RunFolder, config: RaftConfig) -> None:
-    """Raise RunStopped, with the reasons, if the last two cycles kept no sample and the run has no warm start."""
-    cycle = _count_complete_cycles(folder)
-    if folder.has_warm_start or folder.is_mid_cycle or not _has_kept_nothing(folder, cycle):
+def stop_if_nothing_kept(folder: RunFolder, config: RaftConfig, curriculum: Curriculum) -> None:
+    """Raise RunStopped, with the reasons, if the last two cycles kept no sample although they had to."""
+    cycle = count_complete_cycles(folder)
+    if not curriculum.must_keep_samples or folder.is_mid_cycle or not _has_kept_nothing(folder, cycle):
         return
 
     last_two_cycles = [folder.cycle(number) for number in (cycle - 1, cycle)]

@@ -10,14 +10,12 @@ from collections import Counter
 
 import pytest
 
-from haloforge.config import RaftConfig
 from haloforge.core.errors import RunStopped, WeightSyncFailed
 from haloforge.core.launch import Launch
 from haloforge.core.records import INFRA_ERROR, VerifyResult
 from haloforge.engine.sync_check import ExactReport
 from haloforge.jobs.ending import format_ending
 from haloforge.progress.terminal import render
-from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import CycleEntry, Evaluation, StageSeconds, SyncRecord
 from haloforge.run.loop.stopping import is_finished
 from haloforge.run.reports import advice, report
@@ -94,12 +92,11 @@ def test_a_finished_run_does_nothing_and_more_cycles_go_on(tmp_path, caplog):
     statistics = play(make_run(tmp_path / "run", generator, trainer=trainer, num_cycles=2))
     assert generator.requests == []
     assert trainer.updates == []
-    folder = RunFolder(tmp_path / "run")
-    folder.open()
-    assert is_finished(folder, RaftConfig(), num_cycles=2)
-    assert not is_finished(folder, RaftConfig(), num_cycles=3)
-    assert not is_finished(folder, RaftConfig(), num_cycles=None)
-    folder.close()
+    run = make_run(tmp_path / "run")
+    assert is_finished(run.folder, run.config, run.curriculum, num_cycles=2)
+    assert not is_finished(run.folder, run.config, run.curriculum, num_cycles=3)
+    assert not is_finished(run.folder, run.config, run.curriculum, num_cycles=None)
+    run.folder.close()
     assert "Cycle 1 already complete, skipping..." in caplog.text
     assert len(statistics["cycles"]) == 3
     statistics = play(make_run(tmp_path / "run", generator, trainer=trainer, num_cycles=3))
@@ -462,7 +459,7 @@ def test_a_run_ends_early_where_validation_has_stopped_rising_and_a_resume_agree
     statistics = play(made(held_out_answers(greedy)))
     assert statistics["cycles"][-1]["cycle"] == last
     again = made(held_out_answers(greedy))
-    assert is_finished(again.folder, again.config, num_cycles=4)
+    assert is_finished(again.folder, again.config, again.curriculum, num_cycles=4)
     play(again)
     assert again.generator.requests == []
 

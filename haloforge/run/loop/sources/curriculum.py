@@ -24,11 +24,11 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import Checkpoint, count_samples, get_split
 from haloforge.run.loop.checkpoints import Checkpoints
 from haloforge.run.loop.policy import SamplingPolicy
+from haloforge.run.loop.resuming import count_complete_cycles
 from haloforge.run.loop.sources.base import SampleSource
 from haloforge.run.loop.sources.control import ControlReferenceSource, ControlSource, UniformSource, have_same_start
 from haloforge.run.loop.sources.model import ModelSource, Rates
 from haloforge.run.loop.sources.references import References, ReferenceSource
-from haloforge.run.loop.stopping import count_cycles, count_cycles_with_updates
 from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import UpdateSize, read_update_size
 
@@ -70,13 +70,30 @@ class Curriculum:
 
     def count_cycles(self, deadline: Deadline | None) -> int | None:
         """Return the number of cycles that this command trains up to. None: it trains until the deadline."""
-        return count_cycles(self._folder, self._config, deadline)
+        config = self._config
+        if config.raft.num_cycles:
+            return config.raft.num_cycles
+        if deadline and config.generation.temperature_start is None:
+            return None
+
+        # An earlier command may have trained more cycles than the default. If so, finish the one that it had begun.
+        begun = count_complete_cycles(self._folder) + self._folder.is_mid_cycle
+        return max(config.cycles_without_deadline, begun)
 
     def count_samples(self, cycle: int) -> int:
         """Return a cycle's size, by which the cost of checks and evaluations is judged."""
         if self._references and self.is_trial(cycle):
             return len(self._references.texts) * self._config.raft.samples_per_prompt
         return self._tasks.count_samples(cycle)
+
+    def count_regular_samples(self) -> int:
+        """Return the size of a cycle that is no trial."""
+        return self._tasks.count_samples(self._folder.first_sampled_cycle)
+
+    @property
+    def must_keep_samples(self) -> bool:
+        """Whether the run fails if it finds nothing to train on. It does not once it has kept a trial's weights."""
+        return not self._folder.has_warm_start
 
     def is_trial(self, cycle: int) -> bool:
         """Whether validation decides if the run keeps what it learns in this cycle."""
@@ -237,7 +254,9 @@ class ControlCurriculum(Curriculum):
         return self.leader if have_same_start(self._folder, self.leader) else None
 
     def count_cycles(self, deadline: Deadline | None) -> int:
-        return self._config.raft.num_cycles or max(1, count_cycles_with_updates(self.leader))
+        complete = count_complete_cycles(self.leader)
+        with_updates = complete + bool(self.leader.read_updates([complete + 1]))
+        return self._config.raft.num_cycles or max(1, with_updates)
 
     def _resolve_schedule(self) -> Schedule:
         """Take the real run's schedule, unless the control was given other values."""

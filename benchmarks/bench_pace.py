@@ -24,6 +24,7 @@ from benchmarks.machine import machine
 from benchmarks.pace import our_job
 from benchmarks.pace.timeline import Checkpoint, read_timeline
 from haloforge.core.cpus import count_cpus
+from haloforge.processes.engine_link import offer_engine_server
 from haloforge.processes.tuning import THREAD_WAITING, preload_jemalloc
 
 MODEL = "ibm-granite/granite-4.0-350m"
@@ -89,12 +90,19 @@ class Race(Study):
         return Point(checkpoint, self.score(f"{folder.name}-{checkpoint.name}", folder / checkpoint.name))
 
     def score_curve(self, folder: Path) -> list[Point]:
-        return [self.score_checkpoint(folder, checkpoint) for checkpoint in read_timeline(folder)]
+        with offer_engine_server():
+            return [self.score_checkpoint(folder, checkpoint) for checkpoint in read_timeline(folder)]
 
-    def try_rate(self, rate: str) -> Point:
-        folder = self.train_trl(rate, TRIAL_MINUTES)
-        last = next(checkpoint for checkpoint in read_timeline(folder) if checkpoint.minutes >= TRIAL_MINUTES)
-        return self.score_checkpoint(folder, last)
+    def try_rates(self) -> dict[str, Point]:
+        """Return where each rate stands after its trial."""
+        folders = {rate: self.train_trl(rate, TRIAL_MINUTES) for rate in RATES}
+
+        trials = {}
+        with offer_engine_server():
+            for rate, folder in folders.items():
+                last = next(saved for saved in read_timeline(folder) if saved.minutes >= TRIAL_MINUTES)
+                trials[rate] = self.score_checkpoint(folder, last)
+        return trials
 
 
 def main() -> None:
@@ -105,7 +113,7 @@ def main() -> None:
     arguments = parser.parse_args()
     race = Race(arguments.train, arguments.dev, arguments.folder)
 
-    trials = {rate: race.try_rate(rate) for rate in RATES}
+    trials = race.try_rates()
     best_rate = max(RATES, key=lambda rate: trials[rate].rate)
     theirs = race.score_curve(race.train_trl(best_rate, TRL_MINUTES))
 

@@ -32,7 +32,7 @@ TARGET = 0.45
 RATES = ("5e-5", "1e-4", "2e-4")
 TRIAL_MINUTES = 15
 TRL_MINUTES = 60
-OUR_CHECKPOINTS = 2
+OUR_CHECKPOINTS = 5
 VLLM_ON_CPU = {"VLLM_CPU_KVCACHE_SPACE": "1", "VLLM_CPU_OMP_THREADS_BIND": "nobind", "TORCHDYNAMO_DISABLE": "1"}
 
 
@@ -90,8 +90,14 @@ class Race(Study):
         return Point(checkpoint, self.score(f"{folder.name}-{checkpoint.name}", folder / checkpoint.name))
 
     def score_curve(self, folder: Path) -> list[Point]:
+        """Score the checkpoints until the target is reached, and then the last one."""
+        timeline = read_timeline(folder)
+        curve: list[Point] = []
         with offer_engine_server():
-            return [self.score_checkpoint(folder, checkpoint) for checkpoint in read_timeline(folder)]
+            for checkpoint in timeline:
+                if find_arrival(curve) is None or checkpoint == timeline[-1]:
+                    curve.append(self.score_checkpoint(folder, checkpoint))
+        return curve
 
     def try_rates(self) -> dict[str, Point]:
         """Return where each rate stands after its trial."""

@@ -10,9 +10,12 @@ from pathlib import Path
 
 from benchmarks.pace.timeline import Checkpoint, add_to_timeline, read_timeline
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.statistics import get_checkpoint
+from haloforge.run.folders.statistics import count_samples
+from haloforge.run.loop.resuming import find_average
 
 POLL_S = 2.0
+SAMPLES_BETWEEN_CHECKPOINTS = 250
+"""That is every second update. TRL's checkpoints are about half as many samples apart."""
 
 
 def train(model: str, tasks: Path, folder: Path, checkpoints: int) -> None:
@@ -27,18 +30,22 @@ def train(model: str, tasks: Path, folder: Path, checkpoints: int) -> None:
     with subprocess.Popen([*command, "--output", str(folder / "run")]) as job:
         while job.poll() is None and len(read_timeline(folder)) < checkpoints:
             time.sleep(POLL_S)
-            _keep_new_checkpoints(folder, minutes=(time.monotonic() - began) / 60)
+            _keep_new_checkpoint(folder, minutes=(time.monotonic() - began) / 60)
         job.terminate()
 
     if not read_timeline(folder):
         raise SystemExit(f"haloforge ended with exit code {job.returncode} before its first checkpoint")
 
 
-def _keep_new_checkpoints(folder: Path, minutes: float) -> None:
-    """Copy each checkpoint once the run has validated it, because the run deletes those that it cannot select."""
+def _keep_new_checkpoint(folder: Path, minutes: float) -> None:
+    """Copy the newest update's weights if they are due, because the run soon deletes them."""
     run = RunFolder.read(folder / "run")
-    kept = len(read_timeline(folder))
-    for entry in run.statistics["checkpoints"][1 + kept :]:
-        adapter = run.locate(get_checkpoint(entry))
-        shutil.copytree(adapter, folder / adapter.name)
-        add_to_timeline(folder, Checkpoint(adapter.name, minutes, entry["samples"]))
+    updates = run.read_updates([1])
+    samples = count_samples(run.statistics, 1, updates)
+    kept_at = max((checkpoint.samples for checkpoint in read_timeline(folder)), default=0)
+    if samples - kept_at < SAMPLES_BETWEEN_CHECKPOINTS or not updates[-1]["report"]:
+        return
+
+    name = f"update-{len(updates)}"
+    shutil.copytree(find_average(run.update_adapter(1, len(updates))), folder / name)
+    add_to_timeline(folder, Checkpoint(name, minutes, samples))

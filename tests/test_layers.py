@@ -19,7 +19,7 @@ from tests.support.paths import ROOT
 PARTS = {
     "judge": (
         *("languages", "profiles", "code_digest"),
-        *("answers", "tasks", "sandbox", "verifiers", "verdicts", "judging", "judge"),
+        *("answers", "tasks", "sandbox", "verifiers", "tools", "verdicts", "judging", "judge"),
     ),
     "run": ("versions", "verifier_settings", "folders", "rollout", "reports", "eligibility", "objectives", "loop"),
 }

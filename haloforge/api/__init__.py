@@ -11,7 +11,17 @@ from collections.abc import Iterator
 from typing import Any
 
 from haloforge.api import jobs
-from haloforge.api.arguments import Config, Settings, Tasks, VerifierLike, name_arguments, name_model, name_tasks
+from haloforge.api.arguments import (
+    Config,
+    EnvironmentLike,
+    Settings,
+    Tasks,
+    ToolsLike,
+    VerifierLike,
+    name_arguments,
+    name_model,
+    name_tasks,
+)
 from haloforge.api.child import call_in_child
 from haloforge.api.jobs import Result
 from haloforge.config import RaftConfig, SftConfig
@@ -29,6 +39,8 @@ def train_raft(
     tasks: Tasks | None = None,
     eval_tasks: Tasks | None = None,
     verifier: VerifierLike | None = None,
+    tools: ToolsLike | None = None,
+    environment_factory: EnvironmentLike | None = None,
     fresh: bool = False,
     hours: float | None = None,
     quiet: bool = False,
@@ -42,6 +54,8 @@ def train_raft(
         eval_tasks: the held-out tasks, in the same forms. None: a share of `tasks`.
         verifier: a verifier's name, a `Verifier` class or instance, a function `(completion, task)` that passes or
             fails, or a reward function as for TRL or verl. A list of those, or of pairs with a weight, is their sum.
+        tools: what the model may call: functions as for TRL, names of built-in tools, or names of files.
+        environment_factory: an environment as for TRL, or its name as "file.py:Name".
         fresh: move an earlier run in the output folder aside, instead of resuming it.
         hours: end after this time, between two updates and with an evaluated model.
         quiet: print only warnings and the final table.
@@ -55,6 +69,7 @@ def train_raft(
     job_settings = Settings(RaftConfig, config, settings)
     output = paths.resolve_output(job_settings.resolve_alone().output_dir)
     job_settings.add_verifier(verifier, output)
+    job_settings.add_tools(tools, environment_factory, output)
     job_settings.add_tasks("prompts", tasks, output)
     job_settings.add_tasks("evaluation.prompts", eval_tasks, output)
     return call_in_child(
@@ -98,6 +113,8 @@ def evaluate_model(
     tasks: Tasks,
     *,
     verifier: VerifierLike | None = None,
+    tools: ToolsLike | None = None,
+    environment_factory: EnvironmentLike | None = None,
     samples: int = 0,
     url: str | None = None,
     request: dict[str, Any] | None = None,
@@ -128,6 +145,7 @@ def evaluate_model(
     file = paths.resolve_output(os.fspath(output or f"results/{name}-{name_tasks(tasks)}.json"))
 
     job_settings.add_verifier(verifier, file)
+    job_settings.add_tools(tools, environment_factory, file)
     job_settings.add_tasks("prompts", tasks, file)
     arguments = (job_settings.resolve_alone(), os.fspath(model), file, samples, url, request or {}, fresh, quiet)
     return call_in_child(jobs.call_benchmark_job, *arguments, quiet=quiet)

@@ -26,13 +26,21 @@ from haloforge.judge.languages.sql.engines import refuse_address
 from haloforge.judge.languages.sql.rows import is_sql_row
 from haloforge.judge.tasks.plain import convert_types, drop_table_nulls
 from haloforge.judge.verifiers import Verifier
-from haloforge.judge.verifiers.pickled import CLASS_NAME, digest_behaviour, format_verifier_module
+from haloforge.judge.verifiers.pickled import (
+    CLASS_NAME,
+    OBJECT_NAME,
+    digest_behaviour,
+    format_object_module,
+    format_verifier_module,
+)
 from haloforge.judge.verifiers.registry import VERIFIERS, choose_unread
 from haloforge.run.folders.output import ConfigT, resolve_config
 
 Config = str | os.PathLike[str] | Mapping[str, Any] | RaftConfig | SftConfig | None
 Tasks = str | os.PathLike[str] | Iterable[Mapping[str, Any] | str]
 VerifierLike = str | Mapping[str, Any] | Verifier | type[Verifier] | Callable[..., Any] | Sequence[Any]
+ToolsLike = str | Sequence[str | Callable[..., Any]]
+EnvironmentLike = str | Callable[[], Any] | Mapping[str, Callable[[], Any]]
 
 SOURCE = "Python arguments"
 PATH_FIELDS = ("database", "image", "images")
@@ -82,7 +90,7 @@ class Settings(Generic[ConfigT]):
     def add_tasks(self, key: str, tasks: Tasks | None, output: Path) -> None:
         """Set `key` to the tasks' file, writing the file first if `tasks` are rows.
 
-        Call `add_verifier` first: null fields are kept in the rows only if the verifier is a reward function.
+        Call `add_verifier` first: null fields are kept in the rows only for a reward function or an environment.
         """
         if isinstance(tasks, str | os.PathLike):
             self.values[key] = os.fspath(tasks)
@@ -91,7 +99,9 @@ class Settings(Generic[ConfigT]):
 
     def _is_for_reward_function(self) -> bool:
         config = self.resolve_alone()
-        return isinstance(config, RaftConfig) and choose_unread(config.verifier.type, {}) == "all"
+        if not isinstance(config, RaftConfig):
+            return False
+        return bool(config.episodes.environment) or choose_unread(config.verifier.type, {}) == "all"
 
     def add_verifier(self, verifier: VerifierLike | None, output: Path) -> None:
         """Name the verifier in the settings. A class or function of the user's is written to a file first."""
@@ -118,6 +128,27 @@ class Settings(Generic[ConfigT]):
 
         self.values.pop("verifier.class", None)
         self.values["verifier.type"] = name
+
+    def add_tools(self, tools: ToolsLike | None, environment: EnvironmentLike | None, output: Path) -> None:
+        """Name the tools and the environment in the settings. Python objects are written to files first."""
+        if tools is not None:
+            entries = _convert_paths(tools if isinstance(tools, list | tuple) else [tools])
+            names = [entry for entry in entries if isinstance(entry, str)]
+            functions = [entry for entry in entries if not isinstance(entry, str)]
+            if functions:
+                names.append(_write_object(functions, "tools", output))
+            self.values["episodes.tools"] = names
+
+        if isinstance(environment, str):
+            self.values["episodes.environment"] = environment
+        elif environment is not None:
+            self.values["episodes.environment"] = _write_object(environment, "environment_factory", output)
+
+
+def _write_object(value: Any, argument: str, output: Path) -> str:
+    """Write an argument's value as a module, and return its name for the settings."""
+    file = _write_input(output, f"{argument}_{digest_behaviour(value)}.py", format_object_module(value, argument))
+    return f"{file}:{OBJECT_NAME}"
 
 
 def name_model(model: str | os.PathLike[str]) -> str:

@@ -62,7 +62,9 @@ def call_benchmark_job(
     from haloforge.benchmark.results import format_result
     from haloforge.data.grouping import name_groups
     from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks_for
+    from haloforge.jobs.preparation.tools import use_environment_reward
 
+    config = use_environment_reward(config)
     assert config.prompts is not None
     bad = make_bad_rows(config)
     tasks = read_tasks_for(config, config.prompts, bad=bad)

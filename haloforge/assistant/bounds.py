@@ -27,6 +27,8 @@ INPUT_KEYS = (
 USER_KEYS = (
     "allow_weak",
     "cluster.address",
+    "episodes.environment",
+    "episodes.tools",
     "hardware.env",
     "verifier.args",
     "verifier.mounts",

@@ -11,19 +11,23 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from haloforge.benchmark.asking import Asker
 from haloforge.benchmark.definition import Benchmark, make_judge
 from haloforge.benchmark.figures import Cost
+from haloforge.benchmark.served_episodes import play_served_episode
 from haloforge.core.files import RowFile
 from haloforge.core.records import Answer, Sample, SampleRequest, VerifiedSample
 from haloforge.judge.answers.extract import remove_thoughts
 from haloforge.judge.judging import FaultCounter, judge_batch
+from haloforge.judge.tools.runner import ToolRunner
 from haloforge.model.server.replies import CUT_OFF, MODELS_FAULTS, Reply
 from haloforge.model.server.workers import run_workers
 from haloforge.progress.stages import ListenerGroup, Stage
+from haloforge.run.rollout.episodes import build_tool_settings
 from haloforge.run.rollout.metrics import BusyClock
 from haloforge.run.rollout.rows import RolloutRows, count_verdict
 
@@ -48,6 +52,9 @@ class Collector:
         self._cache = exit_stack.enter_context(closing(self._judge.open_cache()))
         self._log = exit_stack.enter_context(closing(RowFile(self._path / REQUESTS_FILE)))
         self._faults = FaultCounter(config.verifiers.max_infra_errors, "raise verifiers.max_infra_errors")
+        self._tools = None
+        if config.episodes.has_tools:
+            self._tools = exit_stack.enter_context(closing(ToolRunner(build_tool_settings(config))))
         self.requests = {row["id"]: row for row in self._log.read()}
         """The last row of REQUESTS_FILE for each sample."""
         self.unanswered: dict[str, str] = {}
@@ -111,8 +118,9 @@ class Collector:
 
     async def _verify(self, batch: list[Sample], rows: RolloutRows, stage: Stage) -> None:
         task = self._tasks[batch[0].prompt_id]
+        answers = [Answer(sample.text, task, episode=sample.episode) for sample in batch]
         with self.verifying:
-            results = await judge_batch([Answer(sample.text, task) for sample in batch], self._judge, self._cache)
+            results = await judge_batch(answers, self._judge, self._cache)
 
         for sample, result in zip(batch, results, strict=True):
             if sample.id not in rows.results:
@@ -122,8 +130,12 @@ class Collector:
 
     async def _generate(self, request: SampleRequest, rows: RolloutRows, stage: Stage, prefix: str) -> Sample | None:
         stage.in_flight += 1
+        played = None
         with self.generating:
-            reply = await self._asker.ask(request)
+            if self._tools:
+                reply, played = await play_served_episode(self._asker, self._tools, request)
+            else:
+                reply = await self._asker.ask(request)
         stage.in_flight -= 1
         stage.tokens += reply.tokens_out
 
@@ -150,6 +162,8 @@ class Collector:
             seed=request.seed,
             temperature=request.temperature,
         )
+        if played:
+            sample = replace(sample, finish_reason=played.finish_reason, episode=played.episode)
         rows.add_sample(sample, request.task)
         stage.generated += 1
         return sample

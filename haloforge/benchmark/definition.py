@@ -13,11 +13,13 @@ from typing import Any
 from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import Question
 from haloforge.config import RaftConfig
+from haloforge.config.raft import select_episode_identity
 from haloforge.core.errors import BadInput
 from haloforge.core.ownership import is_json_with, require_own_file
 from haloforge.core.records import SampleRequest, Task, VerifiedSample
 from haloforge.engine import seeds
 from haloforge.jobs.preparation.tasks import digest_schemas, keep_stored_prompts, make_bad_rows
+from haloforge.jobs.preparation.tools import offer_tools, try_episode
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row
@@ -92,10 +94,13 @@ class Benchmark:
     @property
     def tools_identity(self) -> dict[str, Any]:
         """What tools add to the identity of the samples."""
-        return digest_schemas(task.tool_use for task in self.tasks.values())
+        return select_episode_identity(self.config) | digest_schemas(task.tool_use for task in self.tasks.values())
 
-    def with_stored_prompts(self, stored_identity: Mapping[str, Any]) -> Benchmark:
-        return replace(self, tasks=keep_stored_prompts(self.tasks, stored_identity))
+    def with_tools(self, stored_identity: Mapping[str, Any]) -> Benchmark:
+        """Return a copy whose tasks have the functions that the model is shown. Raises BadInput or MissingTool."""
+        tasks = offer_tools(self.config, keep_stored_prompts(self.tasks, stored_identity))
+        try_episode(self.config, next(iter(tasks.values())), answer="")
+        return replace(self, tasks=tasks)
 
     def check(self, fresh: bool = False) -> None:
         """Raise BadInput or MissingTool if unrelated files would be overwritten, or answers cannot be verified here."""

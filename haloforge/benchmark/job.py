@@ -27,7 +27,7 @@ from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.output import OutputFolder
 from haloforge.run.rollout.abstention import is_abstention, settle_abstentions
-from haloforge.run.rollout.metrics import find_commonest_reason
+from haloforge.run.rollout.metrics import find_commonest_reason, summarise_episodes
 
 __all__ = ["Benchmark", "Server", "collect_references", "judge_answers", "measure_model"]
 
@@ -156,6 +156,8 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
         result["command"] = hide_secrets(benchmark.command)
     if measured.costs:
         result["cost"] = figures.summarise_costs(verified, measured.costs, unseen_tasks)
+    if benchmark.config.episodes.has_tools:
+        result["episodes"] = summarise_episodes(judged.sample for judged in verified)
     if benchmark.left_out:
         result["left_out"] = benchmark.left_out
     if measured.unanswered:

@@ -21,6 +21,7 @@ from haloforge.core.records import SampleRequest, VerifiedSample
 from haloforge.hardware.packages import require_packages
 from haloforge.jobs.preparation.lengths import check_lengths, fit_to_context
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
+from haloforge.jobs.preparation.tools import require_tool_format
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
 from haloforge.judge.tasks.prompts import name_function
@@ -53,7 +54,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
 
     folder = benchmark.folder
     stored = {} if fresh else read_json_object(folder.path / IDENTITY_FILE)
-    benchmark = benchmark.with_stored_prompts(stored)
+    benchmark = benchmark.with_tools(stored)
     config = _fit_settings(benchmark.config, start, stored)
     has_project_tasks = any(task.place for task in benchmark.tasks.values())
     config = decide_form(config, start, has_project_tasks)
@@ -70,6 +71,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
         encode = partial(tokenizer.encode, add_special_tokens=False)
         questions = {id_: end_on_token(question, encode) for id_, question in questions.items()}
     prompts, forms = zip(*questions.values(), strict=True)
+    require_tool_format(config, start.base_dir, prompts[0])
     first_prompt = check_lengths(config, start.base_dir, prompts, forms)
     start.fetch_weights()
 
@@ -153,7 +155,9 @@ async def _sample_and_verify(
     """Start the actors and sample. Return the verified answers, those to white images, the timings, and the dtype."""
     from haloforge.actors.group import start_sampling_actors
     from haloforge.actors.planning import plan_cluster
+    from haloforge.actors.tools import start_tools
     from haloforge.run.rollout.sampling import Rollout, RolloutRunner
+    from haloforge.run.rollout.token_episodes import EpisodeGenerator
 
     config = benchmark.config
     blanks = blank_images(questions)
@@ -168,13 +172,15 @@ async def _sample_and_verify(
         if plan.gpus.mode == "cpu":
             watch.expect_slow_work()
         with progress.during(Stage("start engine and verifiers")):
+            tools = await exit_stack.enter_async_context(start_tools(plan))
             generator, judge = await exit_stack.enter_async_context(start_sampling_actors(cluster, start, plan))
+            episodes = EpisodeGenerator(generator, tools, config, start.base_dir) if tools else None
 
         start_time = time.monotonic()
         cache = exit_stack.enter_context(closing(open_run_cache(plan.config, judge.fingerprints)))
         decoder = load_trl_decoder(config, start.base_dir)
         max_faults = config.verifiers.max_infra_errors
-        runner = RolloutRunner(generator, judge, cache, plan.config.in_flight, max_faults, decoder)
+        runner = RolloutRunner(generator, judge, cache, plan.config.in_flight, max_faults, decoder, episodes)
 
         async def generate(requests: Iterator[SampleRequest], stage: Stage, prefix: str = "") -> Rollout:
             files = [RowFile(folder.path / f"{prefix}{name}.jsonl") for name in ("samples", "verified")]

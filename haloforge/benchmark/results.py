@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.texts import read_text
-from haloforge.run.reports.tables import format_share
+from haloforge.run.reports.tables import describe_calls, format_share
 from haloforge.stats.interval import Interval
 
 if TYPE_CHECKING:
@@ -127,6 +127,8 @@ def format_result(result: Result, file: str) -> list[Any]:
     rows += [*groups.items(), *list_kinds(result).items()]
 
     notes = [*_explain_columns(result), *_list_omissions(result, judged, task_count), *list_server_notes(result)]
+    if result.get("episodes"):
+        notes.append(describe_calls(result["episodes"]))
     blank = result.get("white_pictures")
     if blank and blank["greedy"] is not None:
         guessed = format_share(blank["greedy"], get_interval(blank, "greedy"))

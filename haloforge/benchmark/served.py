@@ -88,14 +88,14 @@ def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh
         benchmark = replace(benchmark, config=benchmark.config.with_values({"generation.max_new_tokens": limit}))
     if server.form == "completion" and any(task.images for task in benchmark.tasks.values()):
         raise BadInput("tasks with images are asked by chat: leave --form out")
-    if server.form == "completion" and any(
-        turn.calls for task in benchmark.tasks.values() for turn in task.conversation
-    ):
-        raise BadInput("tasks with tool calls are asked by chat: leave --form out")
+    has_calls = any(turn.calls for task in benchmark.tasks.values() for turn in task.conversation)
+    if server.form == "completion" and (has_calls or benchmark.config.episodes.has_tools):
+        raise BadInput("tasks with tools are asked by chat: leave --form out")
 
     benchmark.check(fresh)
     folder = benchmark.folder
     with folder.hold(fresh):
+        benchmark = benchmark.with_tools(_read_identity(folder))
         return asyncio.run(_measure(benchmark, client, server, folder, quiet))
 
 
@@ -104,7 +104,6 @@ async def _measure(
 ) -> Measurement:
     config = benchmark.config
     stored_identity = _read_identity(folder)
-    benchmark = benchmark.with_stored_prompts(stored_identity)
     start_time = time.monotonic()
 
     # A resumed benchmark keeps the prompt form and the token limit that it started with.

@@ -13,7 +13,7 @@ from haloforge import config as schema
 from haloforge.commands.benchmark_job import measure_and_print, print_ranking
 from haloforge.commands.database import Database, NoValues, Tables, choose_database
 from haloforge.commands.options import Debug, Quiet, Set, SkipBad
-from haloforge.commands.raft import Temperature, Verifier
+from haloforge.commands.raft import Environment, Temperature, Tools, Verifier
 from haloforge.config import RaftConfig
 from haloforge.config.idle import is_for_training
 from haloforge.config.reading import set_nested
@@ -70,6 +70,8 @@ def run(
     ] = None,
     group_with: GroupWith = None,
     verifier: Verifier = None,
+    tools: Tools = None,
+    environment: Environment = None,
     samples: Annotated[
         int | None, typer.Option(min=0, help="samples per task, plus one greedy answer (20; with --url 0)")
     ] = None,
@@ -95,6 +97,8 @@ def run(
 
         flag_values = {
             "verifier.type": verifier,
+            "episodes.tools": tools or None,
+            "episodes.environment": environment,
             "generation.temperature": temperature,
             "verifier.skip_bad": skip_bad or None,
         }
@@ -296,12 +300,15 @@ def full(
 
 def resolve_settings(config: str | None, set_: list[str] | None, typed: dict[str, Any]) -> RaftConfig:
     """Merge and validate the settings. Flags (`typed`) override `--set`, which overrides the config file."""
+    from haloforge.jobs.preparation.tools import use_environment_reward
+
     layers = [schema.read_layer(schema.find_config(config))] if config else []
     values = dict(schema.parse_setting(text) for text in set_ or [])
     for key in filter(is_for_training, values):
         logging.getLogger("haloforge").warning("%s has no effect in a benchmark", key)
     values |= {key: value for key, value in typed.items() if value is not None}
-    return schema.resolve(RaftConfig, [*layers, schema.ConfigLayer("command line", values)]).config
+    resolved = schema.resolve(RaftConfig, [*layers, schema.ConfigLayer("command line", values)])
+    return use_environment_reward(resolved.config)
 
 
 def rebuild_command(context: typer.Context) -> tuple[str, ...]:

@@ -53,6 +53,8 @@ def measure_and_print(
     usage_hint = "name a model with --model, or answers with --answers"
     if answers and models:
         raise BadInput(f"{usage_hint}; not both")
+    if answers and config.episodes.has_tools:
+        raise BadInput("tools are for a model to call, and --answers are finished: leave one of them out")
     if not answers and not models:
         raise BadInput(usage_hint)
 

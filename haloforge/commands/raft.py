@@ -43,6 +43,10 @@ Verifier = Annotated[
         help=f"a name of `haloforge verifiers list`, or your reward function as file.py:name ({DEFAULTS.verifier.type})"
     ),
 ]
+Tools = Annotated[
+    list[str] | None, typer.Option(help="a tool that the model may call: python, sql, run, or your file.py; repeatable")
+]
+Environment = Annotated[str | None, typer.Option(help="your environment, as for TRL: file.py:Name")]
 Objective = Annotated[str | None, typer.Option(help=f"raft, rloo or grpo ({DEFAULTS.raft.objective})")]
 LoraRank = Annotated[int | None, typer.Option(help=f"rank of a new adapter ({DEFAULTS.lora.r})")]
 Output = Annotated[str | None, typer.Option(help=f"run folder ({DEFAULTS.output_dir})")]
@@ -86,6 +90,8 @@ def train(
     checkpoint: Checkpoint = None,
     tasks: Annotated[str | None, typer.Option(help="JSONL file with one prompt per line")] = None,
     verifier: Verifier = None,
+    tools: Tools = None,
+    environment: Environment = None,
     output: Output = None,
     until: Until = None,
     hours: Hours = None,
@@ -124,6 +130,8 @@ def train(
         "model.name": model,
         "prompts": tasks,
         "verifier.type": verifier,
+        "episodes.tools": tools or None,
+        "episodes.environment": environment,
         "raft.num_cycles": cycles,
         "raft.objective": objective,
         "lora.r": lora_rank,

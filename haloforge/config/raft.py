@@ -27,7 +27,17 @@ from haloforge.config.blocks import (
     Temperature,
 )
 from haloforge.config.former_keys import rename_former_keys
-from haloforge.core.records import COMPILE_CPU_S, CPU_S, MEMORY_MB, REFERENCE_FLOOR_S, REFERENCE_MULTIPLE, ProjectForm
+from haloforge.core.records import (
+    COMPILE_CPU_S,
+    CPU_S,
+    MEMORY_MB,
+    REFERENCE_FLOOR_S,
+    REFERENCE_MULTIPLE,
+    TOOL_PROCESSES,
+    TOOL_RESULT_CHARACTERS,
+    TOOL_TIMEOUT_S,
+    ProjectForm,
+)
 from haloforge.core.sealing import seal_secrets
 
 MIN_REQUESTS = 64
@@ -326,6 +336,33 @@ class VerifierBlock(Block):
         return cleaned
 
 
+class EpisodesBlock(Block):
+    """Tools that the model may call before it answers (docs/guides/tools.md)."""
+
+    tools: list[str] = Field(default_factory=list)
+    """Built-in tools (python, sql, run), and functions of yours as TRL's `tools` takes them: file.py, file.py:name or
+    package.module:name. Yours are not sandboxed."""
+    environment: str | None = None
+    """A class of yours as TRL's `environment_factory` takes it: file.py:Name. Its public methods are tools."""
+    max_calls: Positive = 8
+    """Tool calls in an episode. A turn that would exceed this ends the episode, which is then not imitated."""
+    max_result_characters: Positive = TOOL_RESULT_CHARACTERS
+    """A longer result is truncated. All turns and results together must fit into `generation.max_new_tokens`."""
+    timeout_s: Annotated[float, Field(gt=0, le=3600)] = TOOL_TIMEOUT_S
+    """Seconds for one call of a tool of yours, after which its process is killed. Built-in tools have `limits`."""
+    processes: Positive = TOOL_PROCESSES
+    """The most processes for your tools on each node. Each runs one call, or holds one episode's environment."""
+
+    @field_validator("tools", mode="before")
+    @classmethod
+    def _take_one_name(cls, tools: Any) -> Any:
+        return [tools] if isinstance(tools, str) else tools
+
+    @property
+    def has_tools(self) -> bool:
+        return bool(self.tools or self.environment)
+
+
 class EvaluationBlock(Block):
     prompts: str | dict[str, str] | None = None
     """Held-out tasks: a file, or a mapping of set names to files. A set named `validation` selects the checkpoint; all
@@ -408,6 +445,7 @@ class RaftConfig(RootBlock):
     training: TrainingBlock = TrainingBlock()
     hardware: RaftHardwareBlock = RaftHardwareBlock()
     verifier: VerifierBlock = VerifierBlock()
+    episodes: EpisodesBlock = EpisodesBlock()
     evaluation: EvaluationBlock = EvaluationBlock()
     early_stopping: RaftEarlyStoppingBlock = RaftEarlyStoppingBlock()
     verifiers: VerifiersBlock = VerifiersBlock()
@@ -425,6 +463,16 @@ class RaftConfig(RootBlock):
             self.training = self.training.model_copy(update={"learning_rate": rate})
             self.training.model_fields_set.remove("learning_rate")  # it is a default, not the user's choice
         return self
+
+    @model_validator(mode="after")
+    def _episodes_have_no_prefill(self) -> RaftConfig:
+        if self.episodes.has_tools and self.raft.prefill_from_reference:
+            raise ValueError("raft.prefill_from_reference would keep the model from calling tools: leave it out")
+        return self
+
+    def dump_for_folder(self) -> dict[str, Any]:
+        """The settings to store. A run without tools has no block `episodes`, so that earlier releases can read it."""
+        return self.model_dump(mode="json", exclude=None if self.episodes.has_tools else {"episodes"})
 
     @property
     def start_point(self) -> str | None:
@@ -496,7 +544,13 @@ def select_identity(config: RaftConfig) -> dict[str, Any]:
     identity = {name: settings[name] for name in IDENTITY_KEYS}
     for block, key in CHANGEABLE_KEYS:
         identity[block].pop(key)
-    return seal_secrets(identity)
+    return seal_secrets(identity | select_episode_identity(config))
+
+
+def select_episode_identity(config: RaftConfig) -> dict[str, Any]:
+    """The limits that shape an episode. The tools count by their schemas, so that their code may be repaired."""
+    limits = config.episodes.model_dump(include={"max_calls", "max_result_characters"})
+    return {"episodes": limits} if config.episodes.has_tools else {}
 
 
 EARLIER_VALUES = {

@@ -173,8 +173,12 @@ def read_layer(file: Path) -> ConfigLayer:
     return ConfigLayer(str(file), _resolve_beside(file.parent, values))
 
 
+CODE_KEYS = ("verifier.type", "verifier.class", "episodes.tools", "episodes.environment")
+"""The settings that may name a Python file."""
+
+
 def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
-    """Find verifier classes beside the config: `checks.py:Class` becomes a path from the working directory."""
+    """Find the user's code beside the config: `checks.py:Class` becomes a path from the working directory."""
 
     def locate_in_stage(stage: Any) -> Any:
         if not isinstance(stage, dict):
@@ -184,13 +188,17 @@ def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
     def locate(key: str, value: Any) -> Any:
         if key == "verifier.stages" and isinstance(value, list):
             return [locate_in_stage(stage) for stage in value]
-        if key not in ("verifier.type", "verifier.class") or not isinstance(value, str):
+        if key == "episodes.tools" and isinstance(value, list):
+            return [locate(key, name) for name in value]
+        if key not in CODE_KEYS or not isinstance(value, str):
             return value
-        file_name, _, class_name = value.rpartition(":")
+        file_name = value if value.endswith(".py") else value.rpartition(":")[0]
         is_beside_config = (
             file_name.endswith(".py") and not Path(file_name).is_absolute() and (folder / file_name).is_file()
         )
-        return f"{paths.format_path((folder / file_name).absolute())}:{class_name}" if is_beside_config else value
+        if not is_beside_config:
+            return value
+        return paths.format_path((folder / file_name).absolute()) + value.removeprefix(file_name)
 
     return {key: locate(key, value) for key, value in values.items()}
 

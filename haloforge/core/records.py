@@ -52,6 +52,9 @@ BUILT = (PASSED, COMPILED, WRONG_ANSWER, TESTS_FAILED, RUNTIME_ERROR, TIMEOUT, M
 """Statuses that only a sample which compiled can have."""
 PAUSED = "paused"
 """The finish reason of an answer that a later request is to continue."""
+TOO_MANY_CALLS = "too_many_calls"
+ENVIRONMENT_LOST = "environment_lost"
+"""The finish reasons of an episode that has exceeded `episodes.max_calls`, and of one whose environment was killed."""
 
 
 # Default limits, for the config block `limits` and the verifiers. The task or the user may override them.
@@ -69,6 +72,10 @@ REFERENCE_CPU_S = 60.0
 """CPU seconds of a reference solution's run, whose time is not known yet."""
 PROMPT_TOKENS = 1024
 """The most tokens in a prompt that is mined from a project."""
+TOOL_TIMEOUT_S = 30.0
+TOOL_RESULT_CHARACTERS = 2000
+TOOL_PROCESSES = 32
+"""The defaults of the config block `episodes`."""
 MIN_CPU_S = 0.01
 """A shorter limit is a mistake: it would end programs that do nothing."""
 
@@ -442,6 +449,25 @@ class Answer:
     """The sampled tokens, for a reward function. None if they are not known."""
     trl_completion: TrlCompletion | None = field(default=None, kw_only=True)
     """What a reward function gets in place of `text`, with `verifier.args.trl_form`."""
+    episode: Episode | None = field(default=None, kw_only=True)
+    """The episode that `text` ends, for a reward function."""
+
+
+@dataclass(frozen=True, slots=True)
+class Episode:
+    """What happened between a prompt and the model's last message, if the model had tools."""
+
+    messages: tuple[dict[str, Any], ...]
+    """The model's messages and the tools' results, as TRL passes them to a reward function."""
+    calls: int = 0
+    failures: dict[str, int] = field(default_factory=dict)
+    """The calls that failed, by the kind of failure: error, timeout or malformed."""
+    observation: str = ""
+    """What the environment's `reset` added to the prompt."""
+    reward: float | None = None
+    """What the environment's `get_reward` returned."""
+    environment: dict[str, str] | None = None
+    """The environment's attributes at the end, as Python literals. Only a reward function's tasks have them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -543,7 +569,8 @@ class Sample:
     """Sampled tokens in order; the end token is here only where it was sampled."""
     finish_reason: str
     """stop: the model ended its answer; length: truncated at the token limit; repetition: stopped for repeating itself;
-    PAUSED: a partial rollout, which has no text yet."""
+    PAUSED: a partial rollout, which has no text yet. An episode may also end with TOO_MANY_CALLS or ENVIRONMENT_LOST.
+    """
     seed: int = 0
     temperature: float = 1.0
     seen: Seen | None = None
@@ -555,6 +582,8 @@ class Sample:
     """The temperature of the distribution that `logprobs` are from."""
     loss_mask: tuple[int, ...] | None = None
     """For each of `token_ids`, 1 if it is the model's, and 0 if it is part of a tool's result. None: all are 1."""
+    episode: Episode | None = None
+    """Present if the model had tools. `text` is then its last message, and `token_ids` cover all turns."""
 
     @property
     def is_cut_off(self) -> bool:

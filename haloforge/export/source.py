@@ -16,7 +16,7 @@ from haloforge.core.sealing import unseal_secrets
 from haloforge.data.grouping import name_groups
 from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.split import add_test_set
-from haloforge.jobs.preparation.tasks import read_all_tasks, read_tasks_for
+from haloforge.jobs.preparation.tasks import keep_stored_prompts, read_all_tasks, read_tasks_for
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.judge.verifiers.reward_digest import TRL_FORM
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
@@ -116,6 +116,9 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
         return replace(source, tasks=tasks, groups=name_groups(tasks))
     if not max_tasks:
         return source
+    if config.episodes.has_tools:
+        log.warning("the export is not measured, because that needs the run's tools: use benchmark run --tools")
+        return source
 
     # The config's relative paths refer to the folder in which the run was started.
     identity = run.statistics["run"].get("identity") or {}
@@ -132,7 +135,7 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
         return source
 
     set_name = next(iter(held_out))
-    tasks = _take_first(held_out[set_name], max_tasks)
+    tasks = keep_stored_prompts(_take_first(held_out[set_name], max_tasks), identity)
     groups = split["groups"].get(set_name, {})
     if has_new_reward or config.verifier.args.get(TRL_FORM):
         cause = "the reward has changed since the run" if has_new_reward else "its answers cannot get TRL's form"

@@ -16,6 +16,7 @@ from haloforge.run.folders.run import TRAINING_FILES, RunFolder
 from haloforge.run.reports import advice, report
 from haloforge.run.reports.model_card import format_serve_command, name_model
 from haloforge.run.reports.status import format_continuation
+from haloforge.run.reports.tables import describe_calls
 
 
 def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> list[str]:
@@ -36,6 +37,9 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
     by_node = [f"{count} by {node}" for node, count in _count_verdicts(run).most_common()]
     if by_node:
         lines.append(f"training samples verified: {', '.join(by_node)}")
+    with_calls = [entry for entry in statistics["cycles"] if "failed_calls" in entry]
+    if with_calls:
+        lines.append(f"cycle {with_calls[-1]['cycle']}: {describe_calls(with_calls[-1])}")
     log_file = run.path / LOG_FILE
     restarts = log_file.read_bytes().count(RESTART_NOTICE.encode()) if log_file.is_file() else 0
     if restarts:

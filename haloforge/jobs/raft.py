@@ -149,6 +149,7 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
         f"prompts: {len(prepared.training)} to train on; held out: {held_out}; to validate: {len(prepared.validation)}",
         f"reference solutions for SFT: {len(prepared.references.texts) if prepared.references else 'none'}",
         f"samples per cycle: {samples}; cycles: {cycles}; verifier: {config.verifier.type}",
+        *_describe_tools(config),
         *_describe_recipe(config, len(prepared.training)),
         *_describe_schedule(config, prepared, folder),
         f"run folder: {prepared.output}{resumes}",
@@ -157,6 +158,13 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
     )
     if prepared.first_prompt:
         show(*prepared.first_prompt.lines())
+
+
+def _describe_tools(config: RaftConfig) -> list[str]:
+    episodes = config.episodes
+    names = ", ".join(filter(None, (*episodes.tools, episodes.environment)))
+    limits = f"{episodes.max_calls} calls and {config.generation.max_new_tokens} tokens"
+    return [f"tools: {names}; an episode has at most {limits}"] if episodes.has_tools else []
 
 
 def _describe_recipe(config: RaftConfig, prompts: int) -> list[str]:

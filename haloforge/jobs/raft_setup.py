@@ -15,6 +15,7 @@ from haloforge.actors.metrics import RayMetrics, watch_gpus
 from haloforge.actors.planning import plan_cluster
 from haloforge.actors.progress_bar import show_progress_bar
 from haloforge.actors.sft import TrainingPlacement
+from haloforge.actors.tools import start_tools
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.launch import read_launch
@@ -31,6 +32,7 @@ from haloforge.run.loop.update_planning import decide_update_size, keep_update_s
 from haloforge.run.reports.curves import Curves
 from haloforge.run.reports.overview import Overview, PinnedLine
 from haloforge.run.reports.tracking import start_trackers
+from haloforge.run.rollout.token_episodes import EpisodeGenerator
 from haloforge.run.verifier_settings import open_run_cache
 from haloforge.run.versions import collect_versions
 
@@ -108,6 +110,7 @@ async def set_up_run(
         # Start the actors. They get the reward's code first, and the user may edit it while the engine loads.
         identity = prepared.identity(config)
         with progress.during(Stage("start engine, trainer and verifiers")):
+            tools = await stack.enter_async_context(start_tools(plan))
             actors = await stack.enter_async_context(start_actors(cluster, start, plan))
         _record_identity(folder, identity, config, prepared, plan.nodes)
         # a live view, so machines that join later appear too
@@ -137,6 +140,7 @@ async def set_up_run(
             replay=prepared.replay,
             references=prepared.references,
             validation=prepared.validation,
+            episodes=EpisodeGenerator(actors.generator, tools, config, start.base_dir) if tools else None,
         )
         sheet.book_remainder(None)
         yield run
@@ -150,7 +154,7 @@ def _record_identity(
     folder.statistics["run"] |= {"name": folder.path.name, "split": prepared.split}
     if prepared.left_out:
         folder.statistics["run"]["left_out"] = prepared.left_out
-    folder.write_config(config.model_dump(mode="json"))
+    folder.write_config(config.dump_for_folder())
     folder.write_json("versions.json", {**collect_versions(), "nodes": nodes})
     prepared.make_curriculum(config, folder).store_schedule()
     store_identity(folder, identity)

@@ -16,10 +16,11 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any, NamedTuple
 
-from haloforge.core.records import SCORED, UNDECIDED
+from haloforge.core.records import ENVIRONMENT_LOST, SCORED, TOO_MANY_CALLS, UNDECIDED
 from haloforge.page.following import FollowedFile, Stamp, read_stamp
 from haloforge.page.tasks import TaskIndex
 from haloforge.run.folders.statistics import Checkpoint
+from haloforge.run.reports.skip_reasons import SKIP_REASONS
 from haloforge.run.rollout.abstention import is_abstention
 from haloforge.run.rollout.verified import solves
 
@@ -76,7 +77,29 @@ def select_texts(verdict: dict[str, Any]) -> dict[str, Any]:
     program = _get_program(verdict)
     completion = verdict["completion"]
     fields = {name: verdict.get(name) for name in ("status", "reward", "details", "error", "trust")}
+    if "episode" in verdict:
+        fields["turns"] = _list_turns(verdict["episode"])
     return {**fields, "program": program, "whole": None if completion.strip() == program.strip() else completion}
+
+
+def _list_turns(episode: dict[str, Any]) -> list[tuple[str, str]]:
+    """Return the title and the text of each step of an episode."""
+    turns = [("The environment adds to the prompt", episode["observation"])] if episode["observation"] else []
+    for message in episode["messages"]:
+        if message["role"] == "tool":
+            turns.append((f"Result of {message['name']}", message["content"]))
+            continue
+
+        for title, key in (("The model thinks", "reasoning_content"), ("The model writes", "content")):
+            if message.get(key):
+                turns.append((title, message[key]))
+        for call in message.get("tool_calls", ()):
+            arguments = call["function"]["arguments"].items()
+            turns.append((f"The model calls {call['function']['name']}", "\n".join(f"{k}: {v}" for k, v in arguments)))
+
+    if episode["end"] in (TOO_MANY_CALLS, ENVIRONMENT_LOST):
+        turns.append(("The episode", SKIP_REASONS[episode["end"]].description))
+    return turns
 
 
 def _get_program(verdict: dict[str, Any]) -> str:
@@ -197,7 +220,7 @@ class SampleIndex:
         for offset, row in sheet.samples.read_new():
             number = self.tasks.find_number(row, sheet.held_out, (sheet.samples, offset))
             few_shot = bool(row.get("bare_prompt_token_ids"))
-            cut_off = row["finish_reason"] != "stop"
+            cut_off = row["finish_reason"] not in ("stop", TOO_MANY_CALLS, ENVIRONMENT_LOST)
             name = row["id"].rpartition("/")[2] + (f" after update {sheet.update}" if sheet.update else "")
             sheet.by_id[row["id"]] = (number, name, row["temperature"], few_shot, cut_off)
             yield row["id"]

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from haloforge.config import RaftBlock
-from haloforge.core.records import SCORED, UNDECIDED, Sample, Task, VerifiedSample
+from haloforge.core.records import ENVIRONMENT_LOST, SCORED, TOO_MANY_CALLS, UNDECIDED, Sample, Task, VerifiedSample
 from haloforge.judge.answers.turns import remove_thoughts, shows_thought
 from haloforge.run.reports import skip_reasons
 from haloforge.run.rollout.verified import find_good, group_by_prompt, select_decided
@@ -67,6 +67,8 @@ def count_unfinished(verified: Sequence[VerifiedSample], tasks: Mapping[str, Tas
 
 
 def _explain_missing_end(sample: Sample, is_right: bool) -> str:
+    if sample.finish_reason in (TOO_MANY_CALLS, ENVIRONMENT_LOST):
+        return sample.finish_reason
     if sample.finish_reason == "repetition":
         return skip_reasons.REPETITIVE
     if is_right:

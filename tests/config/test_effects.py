@@ -468,6 +468,11 @@ TABLES = [
 CHANGES = [pytest.param(*way, *row, id=f"{way[0].__name__}-{row[0]}") for *way, rows in TABLES for row in rows.items()]
 ELSEWHERE = {
     **dict.fromkeys(("raft.clip_low", "raft.clip_high", "raft.clip_cap"), "run/objectives/test_objectives.py"),
+    **dict.fromkeys(("episodes.tools", "episodes.environment"), "benchmark/test_served_episodes.py"),
+    **dict.fromkeys(
+        ("episodes.max_result_characters", "episodes.timeout_s", "episodes.processes"), "judge/tools/test_runner.py"
+    ),
+    "episodes.max_calls": "run/rollout/test_token_episodes.py",
     "output_dir": "jobs/test_sft.py",
     "cluster.address": "actors/test_cluster.py",
     "cluster.dashboard_port": "actors/test_cluster.py",
@@ -526,6 +531,7 @@ IDLE = [
     (raft, {"raft.prefill_from_reference": True}),
     (raft, {"generation.temperature": 0.3, **SCHEDULE}),
     (raft, {"generation.few_shot_cycles": 1}),
+    (raft, {"episodes.max_calls": 2}),
     (raft, {"verifier.drop_untrusted": True}),
     (raft, {"verifier.run_after_compile": True}),
     (raft, {"limits.reference_multiple": 3}),

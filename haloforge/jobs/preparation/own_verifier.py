@@ -8,6 +8,7 @@ from contextlib import closing
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import INFRA_ERROR, Answer, Task
+from haloforge.jobs.preparation.tools import try_episode
 from haloforge.judge.judge import Judge
 from haloforge.judge.verifiers.custom import names_users_own
 from haloforge.judge.verifiers.functions import gets_messages
@@ -26,10 +27,11 @@ def try_own_verifier(config: RaftConfig, task: Task) -> None:
     """Judge a made-up answer to the task. Raises BadInput if a reward function fails; a class only gets a warning."""
     kind = config.verifier.type
     arguments = build_verifier_arguments(config)
+    episode = try_episode(config, task, TRIAL_ANSWER)
     if not names_users_own(kind, arguments):
         return
 
-    answer = Answer(TRIAL_ANSWER, task, token_ids=TRIAL_TOKEN_IDS)
+    answer = Answer(TRIAL_ANSWER, task, token_ids=TRIAL_TOKEN_IDS, episode=episode)
     with closing(Judge(kind, arguments)) as judge:
         # A function that compares the samples of its batch may need as many as the run will give it.
         result = judge.score([answer] * config.raft.samples_per_prompt)[0] if task.is_scored else judge.verify(answer)
@@ -48,7 +50,7 @@ def try_own_verifier(config: RaftConfig, task: Task) -> None:
 def warn_of_trl_form(config: RaftConfig, base_dir: str, task: Task) -> None:
     """Name `verifier.args.trl_form` if it is unset and would change what a reward function gets from this model."""
     arguments = config.verifier.args
-    if not task.is_scored or TRL_FORM in arguments:
+    if not task.is_scored or TRL_FORM in arguments or config.episodes.has_tools:
         return
 
     tokenizer = load_tokenizer(base_dir, config.model.trust_remote_code, config.model.template)

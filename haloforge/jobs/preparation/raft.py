@@ -26,6 +26,7 @@ from haloforge.jobs.preparation.replay import read_replay_examples
 from haloforge.jobs.preparation.split import add_missing_groups, find_unused, separate_validation
 from haloforge.jobs.preparation.start import find_start, require_method, use_trained_prompt_format, warn_of_limits
 from haloforge.jobs.preparation.tasks import choose_tasks, digest_schemas, keep_stored_prompts, make_bad_rows
+from haloforge.jobs.preparation.tools import offer_tools, require_tool_format, use_environment_reward
 from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row, name_function
@@ -144,7 +145,7 @@ def check_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = No
     """Prepare a run and check that it fits this machine. The returned config has answer length and form resolved."""
     require_trackers(config)
     find_objective(config.raft)
-    config = fit_answer_length(config)
+    config = use_environment_reward(fit_answer_length(config))
     if not stored_identity:
         config = use_trained_prompt_format(config)
 
@@ -189,7 +190,8 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     require_method(config, start)
     warn_of_limits(config, start)
     prepared = PreparedRun(output, tasks, held_out, start, control_of, languages=languages, split=split)
-    prepared = prepared.with_groups(lambda group: keep_stored_prompts(group, stored_identity))
+    prepared = prepared.with_groups(lambda group: offer_tools(config, keep_stored_prompts(group, stored_identity)))
+    require_tool_format(config, start.base_dir, prepared.every_task[0])
 
     # Leave out the tasks that cannot be verified.
     prepared = _drop_unverifiable(prepared, config, bad_rows)

@@ -61,6 +61,7 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
         (not has_advantages, "raft.clip_low raft.clip_high raft.clip_cap", f"with objective {raft.objective_name}"),
         (is_scored, "raft.partial_credit", "with a reward function"),
         (is_scored and has_advantages, "raft.reward_threshold", "on the advantages of a reward function"),
+        (not config.episodes.has_tools, "episodes", "without --tools or --environment"),
         (config.generation.temperature_start, "generation.temperature", "beside temperature_start and temperature_end"),
         (config.hardware.attn_implementation, "model.attn_implementation", "beside hardware.attn_implementation"),
         (has_named_tests and evaluation.holdout != EARLIER_HOLDOUT, "evaluation.holdout", "beside evaluation.prompts"),

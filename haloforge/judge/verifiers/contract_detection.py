@@ -51,7 +51,7 @@ def _match_names(names: Collection[str]) -> Contract | None:
         return "verl"
     if "solution_strs" in names:
         return "verl_batch"
-    if "completions" in names or "completion_ids" in names:
+    if any(name in names for name in ("completions", "completion_ids", "environments")):
         return "trl"
     return None
 

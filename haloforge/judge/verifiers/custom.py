@@ -85,16 +85,7 @@ def find_class(named: str) -> type[Verifier]:
         MissingTool: something that it imports is absent on this node.
     """
     place, name = split_name(named)
-    try:
-        with redirect_stdout(sys.stderr):  # standard output may be for verdicts
-            module = _import_module(place)
-    except ImportError as e:
-        raise MissingTool(f"verifier.class {named!r} cannot be imported: {e}; {_REMEDY}") from e
-    except BadInput:
-        raise
-    except Exception as e:  # whatever a user's module does while it is imported
-        raise BadInput(f"verifier.class {named!r} cannot be imported: {explain_error(e)}") from e
-
+    module = import_users_module(place, named, "verifier.class")
     definition = getattr(module, name, None)
     if definition is None:
         raise BadInput(f"verifier.class {named!r} cannot be imported: {module.__file__} has no {name!r}")
@@ -124,12 +115,25 @@ def split_name(named: str) -> tuple[str, str]:
     return place, name
 
 
-def _import_module(source: str) -> ModuleType:
+def import_users_module(place: str, named: str, key: str) -> ModuleType:
+    """Import a file or module. Errors quote the setting `key` with its value, `named`."""
+    try:
+        with redirect_stdout(sys.stderr):  # standard output may be for verdicts
+            return _import_module(place, key)
+    except ImportError as e:
+        raise MissingTool(f"{key} {named!r} cannot be imported: {e}; {_REMEDY}") from e
+    except BadInput:
+        raise
+    except Exception as e:  # whatever a user's module does while it is imported
+        raise BadInput(f"{key} {named!r} cannot be imported: {explain_error(e)}") from e
+
+
+def _import_module(source: str, key: str) -> ModuleType:
     if source in installed_code:
         folder, source = installed_code[source]
     elif source.endswith(".py"):
-        folder = _find_file(source).parent
-        source = _find_file(source).name
+        folder = _find_file(source, key).parent
+        source = _find_file(source, key).name
     else:
         folder = Path.cwd()  # as `python -m` does; needed for the `haloforge` command and in a Ray job
     if str(folder) not in sys.path:
@@ -173,8 +177,8 @@ def _name_module(file: Path) -> str:
     return f"{file.stem}_{path_digest[:8]}"
 
 
-def _find_file(place: str) -> Path:
-    return paths.find_input(place, "verifier.class").absolute()
+def _find_file(place: str, key: str = "verifier.class") -> Path:
+    return paths.find_input(place, key).absolute()
 
 
 def collect_code(kind: str, arguments: Mapping[str, Any]) -> dict[str, CustomCode]:

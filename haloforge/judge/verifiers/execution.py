@@ -6,11 +6,12 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import PASSED, Answer, Case, Task
+from haloforge.core.records import PASSED, Answer, Case, Task, VerifyResult
 from haloforge.judge.sandbox import Sandbox
 from haloforge.judge.tasks import compare
 from haloforge.judge.tasks.checks import parse_case
 from haloforge.judge.verifiers import rewards
+from haloforge.judge.verifiers.builds import Language
 from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
 from haloforge.judge.verifiers.programs import ProgramVerifier
 
@@ -78,6 +79,17 @@ class OutputRunner(ExecutionVerifier):
         trial = self._tried(Answer(program, task, as_it_stands=True))
         outputs: list[bytes] = trial.metadata.get("outputs", [])
         return outputs if trial.status == PASSED else outputs[: trial.passed]
+
+    def run_once(self, program: str, language: str | None, stdin: str) -> tuple[bytes, VerifyResult]:
+        """Return what the program prints, also if it then fails, and a verdict that is `passed` if it does not."""
+        task = Task("", "", language, (Case(stdin, ""),))
+        result = self.judge_answer(Answer(program, task, as_it_stands=True))
+        return result.metadata.get("printed", b""), result
+
+    def _run(self, test_sandbox: Sandbox, language: Language, stdin: bytes, trial: Any) -> tuple[str, str, bytes]:
+        status, details, stdout = super()._run(test_sandbox, language, stdin, trial)
+        trial.metadata["printed"] = stdout
+        return status, details, stdout
 
     def _compared(self, test_sandbox: Sandbox, case: Case, stdout: bytes, trial: Any) -> tuple[str, str]:
         trial.metadata.setdefault("outputs", []).append(stdout)

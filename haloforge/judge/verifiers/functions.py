@@ -82,7 +82,7 @@ class RewardVerifier(Verifier):
     def score(self, answers: Sequence[Answer]) -> list[VerifyResult]:
         """Return the verdicts on the answers to one task. If a function fails, all are `infra_error`."""
         task = answers[0].task
-        is_chat = gets_messages(task, self._chat)
+        is_chat = self._chat is not False if answers[0].episode else gets_messages(task, self._chat)
         start_time = time.monotonic()
 
         by_function = []
@@ -109,6 +109,9 @@ class RewardVerifier(Verifier):
             if score.value is not None:
                 terms.append(function.weight * score.value)
                 parts.append(f"{function.name} {score.value:g}")
+        if answer.episode and answer.episode.reward is not None:
+            terms.append(answer.episode.reward)
+            parts.append(f"get_reward {answer.episode.reward:g}")
 
         return VerifyResult(
             success=bool(terms),

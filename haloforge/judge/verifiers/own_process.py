@@ -60,8 +60,8 @@ class VerifierProcesses:
         self._arguments = {**arguments, "max_workers": 1}
         self._name = name
         self._timeout_s = _choose_timeout(arguments)
-        self._idle: list[_Process] = []
-        self._running: set[_Process] = set()
+        self._idle: list[ChildProcess] = []
+        self._running: set[ChildProcess] = set()
 
     def judge(self, answers: Sequence[Answer]) -> list[VerifyResult]:
         """Return the verdicts on one task's answers. A HaloforgeError of the verifier is re-raised here."""
@@ -72,9 +72,10 @@ class VerifierProcesses:
                 process.call(setup, max(CALL_TIMEOUT_S, self._timeout_s))
                 process.is_ready = True
             results: list[VerifyResult] = process.call(list(answers), self._timeout_s)
-        except _ProcessFailed as e:
+        except ProcessFailed as e:
             self._kill(process)
-            return [make_lost_verdict(f"verifier {self._name} failed", answers[0].task, str(e))] * len(answers)
+            remedy = "; if it needs longer, raise its argument call_timeout_s" if isinstance(e, ProcessTimedOut) else ""
+            return [make_lost_verdict(f"verifier {self._name} failed", answers[0].task, f"{e}{remedy}")] * len(answers)
         except BaseException:
             self._kill(process)
             raise
@@ -92,14 +93,14 @@ class VerifierProcesses:
         for process in list(self._running):
             self._kill(process)
 
-    def _take(self) -> _Process:
+    def _take(self) -> ChildProcess:
         with suppress(IndexError):  # checking for emptiness first would race with other threads
             return self._idle.pop()
-        process = _Process()
+        process = ChildProcess(__name__)
         self._running.add(process)
         return process
 
-    def _kill(self, process: _Process) -> None:
+    def _kill(self, process: ChildProcess) -> None:
         self._running.discard(process)
         process.kill()
 
@@ -139,20 +140,24 @@ def _choose_timeout(arguments: Mapping[str, Any]) -> float:
     return seconds
 
 
-class _ProcessFailed(Exception):
+class ProcessFailed(Exception):
     """The process hangs, or is gone."""
 
 
-class _Process:
-    """The parent's end of one process."""
+class ProcessTimedOut(ProcessFailed):
+    """The process hangs."""
 
-    def __init__(self) -> None:
+
+class ChildProcess:
+    """The parent's end of a process that runs the function `serve` of `module`."""
+
+    def __init__(self, module: str) -> None:
         self.is_ready = False
         self._connection, childs_end = Pipe()
         root = Path(haloforge.__file__).parents[1]
         with closing(childs_end):
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-c", _START.format(module=__name__), str(root), str(childs_end.fileno())],
+                [sys.executable, "-P", "-c", _START.format(module=module), str(root), str(childs_end.fileno())],
                 stdin=subprocess.PIPE,  # see `_end_with_parent`
                 stdout=2,  # standard output may be for verdicts
                 pass_fds=[childs_end.fileno()],
@@ -163,12 +168,10 @@ class _Process:
         try:
             self._connection.send(message)
             if not self._connection.poll(timeout_s):
-                raise _ProcessFailed(
-                    f"it did not return within {timeout_s:g} s; if it needs longer, raise its argument call_timeout_s"
-                )
+                raise ProcessTimedOut(f"it did not return within {timeout_s:g} s")
             reply = self._connection.recv()
         except (EOFError, OSError) as e:
-            raise _ProcessFailed(f"its process ended with exit code {self.kill()}") from e
+            raise ProcessFailed(f"its process ended with exit code {self.kill()}") from e
 
         if isinstance(reply, Exception):
             raise reply
@@ -189,12 +192,12 @@ class _Process:
         finally:
             self.kill()
 
-    def kill(self) -> int:
+    def kill(self, grace_s: float = 0.1) -> int:
         """Kill the process and its descendants, and return its exit code."""
         assert self._process.stdin is not None
         if not self._process.stdin.closed:
             with suppress(subprocess.TimeoutExpired):  # let a process that is already exiting keep its exit code
-                self._process.wait(0.1)
+                self._process.wait(grace_s)
             with suppress(ProcessLookupError):
                 os.killpg(self._process.pid, signal.SIGKILL)
             self._process.stdin.close()
@@ -205,8 +208,8 @@ class _Process:
 # ── in the child ────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def serve(descriptor: int) -> None:
-    """Build the verifier, then answer calls until the parent has no more."""
+def connect_to_parent(descriptor: int) -> Connection:
+    """Set this process up to run a user's code, and return its end of the connection."""
     _end_with_parent(descriptor)
     sys.stdout = sys.stderr  # stderr is flushed at once, so no output is lost if the process is killed
 
@@ -214,7 +217,12 @@ def serve(descriptor: int) -> None:
     os.set_inheritable(descriptor, False)
     connection = Connection(descriptor)
     os.register_at_fork(after_in_child=connection.close)
+    return connection
 
+
+def serve(descriptor: int) -> None:
+    """Build the verifier, then answer calls until the parent has no more."""
+    connection = connect_to_parent(descriptor)
     setup: _Setup = connection.recv()
     sys.path[:] = setup.import_path
     custom.installed_code.update(setup.installed_code)
@@ -242,7 +250,7 @@ def _judge(verifier: Verifier, answers: Sequence[Answer]) -> list[VerifyResult] 
     except HaloforgeError as e:
         return e
     except Exception as e:
-        return _ProcessFailed(explain_error(e))
+        return ProcessFailed(explain_error(e))
     return [replace(result, metadata=make_json_values(result.metadata)) for result in results]
 
 

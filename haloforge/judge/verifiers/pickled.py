@@ -33,41 +33,58 @@ from {module} import load_verifier
 
 {name} = load_verifier(__name__, "{pickled}")
 '''
+OBJECT_NAME = "VALUE"
+_OBJECT_MODULE = '''"""Written by haloforge: tools that were passed as Python objects, pickled."""
+
+import base64
+import pickle
+
+{name} = pickle.loads(base64.b64decode("{pickled}"))
+'''
 
 
 def format_verifier_module(verifier: Any) -> str:
     """Return the source of a module in which CLASS_NAME is this class, or a verifier that calls these functions."""
-    import cloudpickle
-
     name = _name(verifier)
     if not inspect.isclass(verifier):
         make_verifier_class(verifier, name, __name__)  # fail here, instead of later in the actors
     elif not issubclass(verifier, Verifier):
         raise BadInput(f"verifier is {verifier!r}; expected a name, a subclass of Verifier, or a function")
 
+    return _MODULE.format(module=__name__, name=CLASS_NAME, pickled=_pickle(verifier, "verifier", name))
+
+
+def format_object_module(value: Any, argument: str) -> str:
+    """Return the source of a module in which OBJECT_NAME is this value of a Python argument."""
+    return _OBJECT_MODULE.format(name=OBJECT_NAME, pickled=_pickle(value, "tool", f"of `{argument}`"))
+
+
+def _pickle(value: Any, kind: str, name: str) -> str:
+    """Return the value's pickle in base64. Errors call it by its kind and name."""
+    import cloudpickle
+
     # Actors cannot import the user's local modules, so these are pickled by value.
     with ExitStack() as registered:
-        for module in _list_own_modules(verifier):
+        for module in _list_own_modules(value):
             if module.__name__ not in cloudpickle.list_registry_pickle_by_value():
                 cloudpickle.register_pickle_by_value(module)
                 registered.callback(cloudpickle.unregister_pickle_by_value, module)
         try:
-            pickled = base64.b64encode(cloudpickle.dumps(verifier)).decode()
+            pickled = base64.b64encode(cloudpickle.dumps(value)).decode()
         except (pickle.PicklingError, TypeError) as e:
-            variable = _find_unpicklable(verifier, _name_own_modules(verifier), set())
+            variable = _find_unpicklable(value, _name_own_modules(value), set())
             cause = f"its variable `{variable}` cannot be pickled ({e})" if variable else str(e)
             raise BadInput(
-                f"verifier {name} cannot be sent to the verifier actors: {cause}; create that object when the verifier "
-                'is first called, or put the verifier into a file and pass "file.py:name"'
+                f"{kind} {name} cannot be sent to the verifier actors: {cause}; create that object when the {kind} "
+                f'is first called, or put the {kind} into a file and pass "file.py:name"'
             ) from e
 
-    source = _MODULE.format(module=__name__, name=CLASS_NAME, pickled=pickled)
-    if len(source) > MAX_CODE_BYTES:
+    if len(pickled) + len(_MODULE) + len(__name__) > MAX_CODE_BYTES:
         raise BadInput(
-            f"verifier {name} and the variables that it uses are more than {MAX_CODE_BYTES >> 20} MiB; put what it "
+            f"{kind} {name} and the variables that it uses are more than {MAX_CODE_BYTES >> 20} MiB; put what it "
             "needs of each task into that task's row, where it is found in task.metadata"
         )
-    return source
+    return pickled
 
 
 def _find_unpicklable(value: Any, own_modules: set[str], seen: set[int]) -> str | None:
@@ -204,6 +221,8 @@ def _name_own_modules(verifier: Any) -> set[str]:
 
 def _list_defining_modules(verifier: Any) -> set[str]:
     """List the modules that define a verifier, or the functions in a list."""
+    if isinstance(verifier, dict):
+        verifier = list(verifier.values())
     if isinstance(verifier, list | tuple):
         return {module for item in verifier for module in _list_defining_modules(item)}
     return {getattr(verifier, "__module__", "")}

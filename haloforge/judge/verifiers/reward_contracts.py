@@ -12,14 +12,16 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import cache
+from types import SimpleNamespace
 from typing import Any
 
+from haloforge.core.long_numbers import read_literal
 from haloforge.core.records import Answer, Task, TrlCompletion
 from haloforge.judge.tasks.messages import format_messages
 from haloforge.judge.tasks.plain import convert_types
 from haloforge.judge.verifiers.contract_detection import Contract
 
-TRL_KEYWORDS = ("prompts", "completions", "completion_ids", "trainer_state", "log_extra", "log_metric")
+TRL_KEYWORDS = ("prompts", "completions", "completion_ids", "trainer_state", "log_extra", "log_metric", "environments")
 VERL_KEYWORDS = {
     "data_source": "data_sources",
     "solution_str": "solution_strs",
@@ -82,6 +84,16 @@ class _Column(list[Any]):
         import numpy as np  # the judge is imported with the standard library alone
 
         return np.fromiter(self, dtype=object)
+
+
+class _EnvironmentCopy(SimpleNamespace):
+    """Stands for an episode's environment, which lived in another process and may have been reset since."""
+
+    def __getattr__(self, name: str) -> Any:
+        raise AttributeError(
+            f"the environment has no {name!r} here: a reward function gets only its attributes and properties that are "
+            "small, plain data. Compute the reward in the environment's get_reward"
+        )
 
 
 @dataclass
@@ -186,11 +198,15 @@ def _make_trl_keywords(answers: Sequence[Answer], is_chat: bool, logged: list[di
     if is_chat:
         if not isinstance(prompt, list):
             prompt = format_messages(task.conversation)
-        keywords["completions"] = [[deepcopy(_read_completion(answer).message)] for answer in answers]
+        keywords["completions"] = [deepcopy(_list_messages(answer)) for answer in answers]
     else:
         prompt = prompt if isinstance(prompt, str) else task.text
         keywords["completions"] = [_read_completion(answer).text for answer in answers]
     keywords["prompts"] = [deepcopy(prompt) for _ in answers]
+
+    environments = [answer.episode.environment for answer in answers if answer.episode]
+    if environments and None not in environments:
+        keywords["environments"] = [_copy_environment(attributes or {}) for attributes in environments]
 
     keywords.pop("completion_ids", None)
     if all(answer.token_ids is not None for answer in answers):  # answers from a server or a file have none
@@ -204,6 +220,14 @@ def _make_trl_keywords(answers: Sequence[Answer], is_chat: bool, logged: list[di
         log_extra(name, [value] * len(answers))
 
     return keywords | {"trainer_state": TrainerState(), "log_extra": log_extra, "log_metric": log_metric}
+
+
+def _list_messages(answer: Answer) -> list[dict[str, Any]]:
+    return list(answer.episode.messages) if answer.episode else [_read_completion(answer).message]
+
+
+def _copy_environment(attributes: Mapping[str, str]) -> _EnvironmentCopy:
+    return _EnvironmentCopy(**{name: read_literal(literal) for name, literal in attributes.items()})
 
 
 def _read_completion(answer: Answer) -> TrlCompletion:

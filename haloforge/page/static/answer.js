@@ -24,7 +24,7 @@ export function makeAnswer(texts, solved, { facts, beside = texts }) {
   return [
     makeVerdict(texts, solved, facts),
     make("pre", { class: "program" }, lines),
-    texts.whole && makePart("The whole answer", texts.whole),
+    texts.turns?.map((turn) => makePart(...turn)) ?? (texts.whole && makePart("The whole answer", texts.whole)),
   ];
 }
 

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from haloforge.core.files import RowFile
 from haloforge.core.fingerprints import fingerprint
 from haloforge.core.ownership import has_content
-from haloforge.core.records import ImageFile, Sample, Seen, VerifyResult
+from haloforge.core.records import Episode, ImageFile, Sample, Seen, VerifyResult
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders import layouts
 from haloforge.run.folders.output import CONFIG_FILE, OutputFolder
@@ -261,7 +261,8 @@ def make_sample_row(sample: Sample, prompt_text: str) -> dict[str, Any]:
     row = _read_fields(sample)
     row["completion"] = row.pop("text")
     row["seen"] = sample.seen and dataclasses.asdict(sample.seen)
-    for name in ("seen", "bare_prompt_token_ids", "logprobs", "loss_mask"):
+    row["episode"] = sample.episode and dataclasses.asdict(sample.episode)
+    for name in ("seen", "bare_prompt_token_ids", "logprobs", "loss_mask", "episode"):
         if row[name] is None:
             del row[name]
     if sample.logprobs is None:
@@ -277,11 +278,16 @@ def parse_sample_row(row: dict[str, Any]) -> Sample:
     fields |= {name: tuple(row[name]) for name in ("bare_prompt_token_ids", "logprobs", "loss_mask") if row.get(name)}
     if seen := row.get("seen"):
         fields["seen"] = Seen(tuple(ImageFile(**image) for image in seen["images"]), tuple(seen["token_ids"]))
+    if episode := row.get("episode"):
+        fields["episode"] = Episode(**episode | {"messages": tuple(episode["messages"])})
     return Sample(**fields)
 
 
 def make_verdict_row(sample: Sample, prompt_text: str, result: VerifyResult) -> dict[str, Any]:
-    return {"id": sample.id, "prompt": prompt_text, "completion": sample.text, **_read_fields(result)}
+    row = {"id": sample.id, "prompt": prompt_text, "completion": sample.text, **_read_fields(result)}
+    if episode := sample.episode:
+        row["episode"] = {"observation": episode.observation, "messages": episode.messages, "end": sample.finish_reason}
+    return row
 
 
 def parse_verdict_row(row: dict[str, Any]) -> VerifyResult:

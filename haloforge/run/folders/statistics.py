@@ -82,7 +82,16 @@ class HeldOutFigures(TypedDict, total=False):
     seconds: StageSeconds
 
 
-class CycleEntry(HeldOutFigures, total=False):
+class EpisodeFigures(TypedDict, total=False):
+    """The tool calls of some samples. All keys are absent if the model had no tools."""
+
+    calls_per_episode: float
+    failed_call_share: float
+    failed_calls: dict[str, int]
+    """The calls that failed, by the kind of failure: error, timeout or malformed."""
+
+
+class CycleEntry(HeldOutFigures, EpisodeFigures, total=False):
     """One entry of `cycles` in raft_statistics.json. Each stage adds its keys when it ends.
 
     Cycle 0 measures the starting model, so it has only `cycle`, `eval`, `seconds`, `entropy` and `complete`, and `swap`
@@ -260,7 +269,8 @@ class UpdateEntry(TypedDict):
     unfinished: dict[str, int]
     """The answers that the engine ended, kept or not, by the reasons that `left_out` has for them."""
     reward_figures: dict[str, float]
-    """`reward`, the mean over the samples, and `equal_reward_share`, of the prompts whose rewards are all equal."""
+    """`reward`, the mean over the samples, and `equal_reward_share`, of the prompts whose rewards are all equal.
+    With tools, also the numbers of `EpisodeFigures`."""
     reward_changes: NotRequired[int]
     """How often the user had changed the reward before this update; absent if never."""
     undone: NotRequired[str]

@@ -163,7 +163,7 @@ class SamplingPolicy:
     def _limit_budget(self, tokens: float) -> int | None:
         """Return the tokens after which an answer pauses, or None."""
         budget = max(MIN_BUDGET, round(tokens))
-        can_pause = self._config.raft.adaptive and not self._needs_whole_groups
+        can_pause = self._config.raft.adaptive and not self._needs_whole_groups and not self._config.episodes.has_tools
         return budget if can_pause and budget < self._config.generation.max_new_tokens else None
 
     def _log_changes(self, before: Decisions, now: Decisions) -> None:
@@ -184,7 +184,7 @@ class SamplingPolicy:
         counts = Counter[str]()
         for recent in self._recent:
             counts.update(recent["observed"])
-        if counts["thinking"]:  # a reasoning trace may contain draft code blocks
+        if counts["thinking"] or self._config.episodes.has_tools:  # a thought or a call may have draft code blocks
             return ()
 
         may_decide = self._config.raft.adaptive and not self._config.generation.stop

@@ -37,6 +37,7 @@ from haloforge.run.loop.stopping import announce_end
 from haloforge.run.loop.training import Training
 from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.weight_sync import WeightSync
+from haloforge.run.rollout.sampling import Generator as Sampler
 from haloforge.run.rollout.sampling import RolloutRunner, Verifier
 from haloforge.run.verifier_settings import load_trl_decoder
 
@@ -80,6 +81,8 @@ class RaftRun:
     references: References | None = None
     validation: Mapping[str, Task] = field(default_factory=dict)
     """The tasks that select the checkpoint. They may be one of the held-out sets."""
+    episodes: Sampler | None = None
+    """Plays each sample as an episode on `generator`, if the model has tools."""
 
     @cached_property
     def num_cycles(self) -> int | None:
@@ -103,7 +106,7 @@ class RaftRun:
         in_flight = self.config.in_flight * max(1, len(self.engines))
         max_faults = self.config.verifiers.max_infra_errors
         decoder = load_trl_decoder(self.config, self.folder.statistics["run"].get("base", ""))
-        return RolloutRunner(self.generator, self.verifier, self.cache, in_flight, max_faults, decoder)
+        return RolloutRunner(self.generator, self.verifier, self.cache, in_flight, max_faults, decoder, self.episodes)
 
     @cached_property
     def weights(self) -> WeightSync:

@@ -15,6 +15,7 @@ from haloforge.progress.stages import ProgressListener, Stage
 from haloforge.run.folders.output import LOGS_FOLDER, METRICS_FILE, METRICS_KEYS
 from haloforge.run.folders.tensorboard_log import TensorBoardLog
 
+CALL_FIGURES = ("calls_per_episode", "failed_call_share")
 CYCLE_FIGURES = (
     "pass_rate",
     "mean_reward",
@@ -28,9 +29,10 @@ CYCLE_FIGURES = (
     "weight_change",
     "learning_rate",
     "overlap",
+    *CALL_FIGURES,
 )
 """Figures of a cycle's statistics that go to `<run>/logs`, besides `seconds/…` and `eval/<set>/…`."""
-STEP_FIGURES = ("grad_norm", "clipped_share", "entropy", "reward", "equal_reward_share")
+STEP_FIGURES = ("grad_norm", "clipped_share", "entropy", "reward", "equal_reward_share", *CALL_FIGURES)
 """The optional metrics of a log row, besides its loss and learning rate."""
 
 

@@ -53,6 +53,8 @@ SKIP_REASONS = {
     REPETITIVE: SkipReason(
         "ended because the answer repeated itself", "if correct answers do that, turn off", "generation.stop_repetition"
     ),
+    r.TOO_MANY_CALLS: SkipReason("ended for too many tool calls", "raise", "episodes.max_calls"),
+    r.ENVIRONMENT_LOST: SkipReason("ended by a tool that crashed or did not return", key="episodes.timeout_s"),
     ROLLED_BACK: SkipReason("discarded by a rollback"),
     r.NO_CODE: SkipReason("no program in the answer", "ask for one in the prompt, and name its language"),
     r.COMPILE_ERROR: SkipReason("compile error"),

@@ -9,6 +9,7 @@ from haloforge.progress.time_sheet import WALL_CLOCK, Part
 from haloforge.run.folders.statistics import (
     REWARD,
     CycleEntry,
+    EpisodeFigures,
     Evaluation,
     Statistics,
     get_best,
@@ -232,3 +233,11 @@ def _seconds(value: float | None) -> str:
     if value is None:
         return "–"
     return f"{value:.2f}" if value < 1 else f"{value:.1f}"
+
+
+def describe_calls(figures: EpisodeFigures) -> str:
+    kinds = ", ".join(f"{kind}: {count}" for kind, count in figures["failed_calls"].items())
+    text = (
+        f"{figures['calls_per_episode']:.2f} tool calls per episode, {figures['failed_call_share']:.0%} of them failed"
+    )
+    return f"{text} ({kinds})" if kinds else text

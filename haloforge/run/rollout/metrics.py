@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from statistics import fmean
 
-from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, TIMEOUT, UNDECIDED, Task, VerifiedSample
-from haloforge.run.folders.statistics import REWARD, CycleEntry, Evaluation
+from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, TIMEOUT, UNDECIDED, Sample, Task, VerifiedSample
+from haloforge.run.folders.statistics import REWARD, CycleEntry, EpisodeFigures, Evaluation
 from haloforge.run.rollout.verified import (
     drop_duplicates,
     find_good,
@@ -39,8 +39,24 @@ def summarise_samples(verified: Sequence[VerifiedSample], tasks: Mapping[str, Ta
         "pass_rate": None if name_criterion(tasks) == REWARD else _compute_mean_score(decided, tasks),
         "compile_rate": _compute_compile_rate(decided, tasks),
         "outcomes": count_prompt_outcomes(decided, tasks),
+        **summarise_episodes(judged.sample for judged in verified),
     }
     return tally_samples(verified, tasks) | rates
+
+
+def summarise_episodes(samples: Iterable[Sample]) -> EpisodeFigures:
+    """Count the calls of the samples that are episodes. There are no figures if none is."""
+    episodes = [sample.episode for sample in samples if sample.episode]
+    if not episodes:
+        return {}
+
+    calls = sum(episode.calls for episode in episodes)
+    failures = sum((Counter(episode.failures) for episode in episodes), Counter[str]())
+    return {
+        "calls_per_episode": calls / len(episodes),
+        "failed_call_share": failures.total() / max(1, calls),
+        "failed_calls": dict(sorted(failures.items())),
+    }
 
 
 def _compute_mean_score(decided: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> float | None:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import cast
 
 from haloforge.core.files import RowFile, sync_paths
-from haloforge.core.records import INFRA_ERROR, SCORED, UNDECIDED, Sample, Task, VerifiedSample, VerifyResult
+from haloforge.core.records import INFRA_ERROR, SCORED, UNDECIDED, Episode, Sample, Task, VerifiedSample, VerifyResult
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.run import make_sample_row, make_verdict_row, parse_sample_row, parse_verdict_row
 from haloforge.run.rollout.verified import is_solved, sort_by_prompt
@@ -79,7 +79,10 @@ def _shrink_sample(sample: Sample) -> Sample:
     """
     placeholder_ids = cast(tuple[int, ...], range(len(sample.token_ids)))
     emptied = replace(sample, prompt_token_ids=(), seen=None, bare_prompt_token_ids=None, logprobs=None, loss_mask=None)
-    return replace(emptied, text=_digest(sample.text), token_ids=placeholder_ids)
+    episode = sample.episode
+    if episode:
+        episode = Episode(({"digest": _digest(repr(episode.messages))},), episode.calls, episode.failures)
+    return replace(emptied, text=_digest(sample.text), token_ids=placeholder_ids, episode=episode)
 
 
 def _shrink_result(result: VerifyResult) -> VerifyResult:

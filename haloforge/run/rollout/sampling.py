@@ -80,6 +80,8 @@ class RolloutRunner:
     """The share of verdicts that may be lost to verifier errors before the run stops."""
     decode_as_trl: Callable[[Sample], TrlCompletion] | None = None
     """Present if reward functions get TRL's form of an answer."""
+    episodes: Generator | None = None
+    """Present if the model has tools. It is asked in place of `generator`, which it asks for each turn."""
 
     def make_fault_counter(self) -> FaultCounter:
         return FaultCounter(self.max_faults, "raise verifiers.max_infra_errors")
@@ -87,7 +89,14 @@ class RolloutRunner:
     def make_scored_answer(self, sample: Sample, task: Task) -> Answer:
         """Return a sample with all that a reward function may get of it."""
         completion = self.decode_as_trl(sample) if self.decode_as_trl else None
-        return Answer(sample.text, task, id=sample.id, token_ids=sample.token_ids, trl_completion=completion)
+        return Answer(
+            sample.text,
+            task,
+            id=sample.id,
+            token_ids=sample.token_ids,
+            trl_completion=completion,
+            episode=sample.episode,
+        )
 
     async def run_stage(
         self,
@@ -123,7 +132,7 @@ class RolloutRunner:
             prompts: every prompt that the requests and the stored rows name, by id.
             faults: the counter of lost verdicts, if several calls fill the same rows.
             while_generating: a context that surrounds each request.
-            on_requested: called once the generator has the last request.
+            on_requested: called once the generator has the last request, so that it may be given other weights.
             on_paused: gets each answer that has used up its request's budget. It is not stored or verified here.
             given: samples that do not come from the generator. They are stored and verified with the others.
         """
@@ -185,6 +194,9 @@ class _Filling:
                     await self._wait_for_room()
                     self._request(list(prompt_requests), requesting)
                 await asyncio.sleep(0)  # lets the last requests start
+                if not self.runner.episodes:
+                    on_requested()
+            if self.runner.episodes:  # each of their turns is a request, and all must meet the same weights
                 on_requested()
             self._batches.put_nowait(None)
 
@@ -212,12 +224,12 @@ class _Filling:
     async def _generate(self, request: SampleRequest, batch: list[str]) -> None:
         self.stage.in_flight += 1
         with self.generating, self.while_generating():
-            sample = await self.runner.generator.sample(request)
+            sample = await (self.runner.episodes or self.runner.generator).sample(request)
         self.stage.in_flight -= 1
         self._open_requests -= 1
         self._request_finished.set()
 
-        new_tokens = len(sample.token_ids) - len(request.begun)
+        new_tokens = sum(sample.loss_mask) if sample.loss_mask else len(sample.token_ids) - len(request.begun)
         self.tokens += new_tokens
         self.stage.tokens += new_tokens
         if sample.finish_reason == PAUSED:

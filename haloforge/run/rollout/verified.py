@@ -60,10 +60,12 @@ def hash_sample(seed: int, judged: VerifiedSample) -> str:
 
 
 def drop_duplicates(verified: Sequence[VerifiedSample]) -> list[VerifiedSample]:
-    """Keep, for each prompt, the first sample with each distinct program."""
+    """Keep, for each prompt, the first sample with each distinct program. Episodes also differ by their calls."""
     first_by_program: dict[tuple[str, str], VerifiedSample] = {}
     for judged in verified:
-        first_by_program.setdefault((judged.sample.prompt_id, judged.result.code or judged.sample.text), judged)
+        sample = judged.sample
+        content = repr(sample.episode.messages) if sample.episode else judged.result.code or sample.text
+        first_by_program.setdefault((sample.prompt_id, content), judged)
     return list(first_by_program.values())
 
 

@@ -16,7 +16,7 @@ from haloforge.core.records import INFRA_ERROR, VerifyResult
 from haloforge.engine.sync_check import ExactReport
 from haloforge.jobs.ending import format_ending
 from haloforge.progress.terminal import render
-from haloforge.run.folders.statistics import CycleEntry, Evaluation, StageSeconds, SyncRecord
+from haloforge.run.folders.statistics import CycleEntry, EpisodeFigures, Evaluation, StageSeconds, SyncRecord
 from haloforge.run.loop.stopping import is_finished
 from haloforge.run.reports import advice, report
 from tests.support.fake_runs import TRAINED, make_run, play, read_ending, results
@@ -50,7 +50,7 @@ def test_the_statistics_have_the_documented_keys_and_no_others(tmp_path):
     assert set(start) == {"cycle", "eval", "seconds", "entropy", "complete"}
     for entry in cycles:
         rare = {"warnings", "kept_update", "is_removed", "eval_unfinished", "references", "validation"}
-        assert set(entry) | rare == CycleEntry.__optional_keys__
+        assert set(entry) | rare | EpisodeFigures.__optional_keys__ == CycleEntry.__optional_keys__
         assert set(entry["seconds"]) | {"validate"} == StageSeconds.__optional_keys__
         assert set(entry["swap"]) == SyncRecord.__required_keys__
         absent = {"unscored", "temperatures", "refused", "greedy_with_help", "greedy_lenient"}

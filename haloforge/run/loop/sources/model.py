@@ -20,7 +20,7 @@ from haloforge.run.loop.sources.base import SampleSource
 from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import CyclePlan, Update, plan_sampling
 from haloforge.run.objectives import Selection
-from haloforge.run.reports.tables import format_share
+from haloforge.run.reports.tables import describe_calls, format_share
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.rows import RolloutRows
 
@@ -82,7 +82,9 @@ class ModelSource(SampleSource):
 
     def measure_update(self, verified: Sequence[VerifiedSample], new: Sequence[Sample]) -> dict[str, Any]:
         observed = observe_answers(verified, new, self.tasks.by_id) if self.config.raft.adaptive else {}
-        return {"reward_figures": self._summarise_rewards(verified), "observed": observed}
+        calls = metrics.summarise_episodes(judged.sample for judged in verified)
+        calls.pop("failed_calls", None)  # a log row has only numbers
+        return {"reward_figures": {**self._summarise_rewards(verified), **calls}, "observed": observed}
 
     def _summarise_rewards(self, verified: Sequence[VerifiedSample]) -> dict[str, float]:
         by_prompt = list_rewards(verified, self.tasks.by_id, self.config.raft)
@@ -101,6 +103,8 @@ class ModelSource(SampleSource):
         rates = f"pass rate {format_share(entry['pass_rate'])}, compile rate {format_share(entry['compile_rate'])}"
         if entry["criterion"] == REWARD:
             rates = f"mean reward {format_share(entry['mean_reward'])}"
+        if "failed_calls" in entry:
+            rates += f"; {describe_calls(entry)}"
         seconds = entry["seconds"]["generate_and_verify"]
         log.info("cycle %d: %d samples in %.1f s, %s", self.cycle, entry["samples"], seconds, rates)
 

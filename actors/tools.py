@@ -1,0 +1,135 @@
+"""Runs tools on the nodes that have verifiers: an actor on each, and the driver's handle to all of them.
+
+If one is lost, the run restarts, and with it the episodes that were under way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+from collections import Counter
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from functools import cached_property
+from typing import Any
+
+import ray
+
+from haloforge.actors.calls import CALL_TIMEOUT_S, await_result
+from haloforge.actors.cluster import Node, pin_to_node
+from haloforge.actors.planning import ClusterPlan
+from haloforge.actors.task_data import send_database
+from haloforge.actors.verifier import NICENESS
+from haloforge.core.records import Task, ToolCall
+from haloforge.judge.tools.definitions import ToolSettings
+from haloforge.judge.tools.results import ToolResult
+from haloforge.judge.tools.runner import Session, ToolRunner
+from haloforge.judge.tools.worker import EnvironmentReport
+from haloforge.judge.verifiers.custom import CustomCode, install_code
+from haloforge.run.rollout.episodes import build_tool_settings
+
+
+class ToolActor:
+    """Keeps the sessions of a node's episodes, by number."""
+
+    def __init__(self, settings: ToolSettings, code: Mapping[str, CustomCode]) -> None:
+        os.nice(NICENESS)
+        self._settings = settings
+        self._code = code
+        self._sessions: dict[int, tuple[Session, asyncio.Lock]] = {}
+
+    @cached_property
+    def _runner(self) -> ToolRunner:
+        """Built on first use, because Ray would wrap an error that the constructor raises."""
+        install_code(self._code)
+        return ToolRunner(self._settings)
+
+    async def reset(self, number: int, task: Task) -> EnvironmentReport:
+        self._sessions[number] = (self._runner.open(task), asyncio.Lock())
+        report: EnvironmentReport = await self.ask(number, "reset")
+        return report
+
+    async def ask(self, number: int, method: str, *arguments: Any) -> Any:
+        session, lock = self._sessions[number]
+        async with lock:
+            return await getattr(session, method)(*arguments)
+
+    async def release(self, number: int) -> None:
+        """The driver may have given up on a call that is still running, so this waits for it."""
+        if number in self._sessions:
+            await self.ask(number, "aclose")
+            del self._sessions[number]
+
+    async def close(self) -> None:
+        self._runner.close()
+
+
+class ToolPool:
+    """Implements `Tools`. An episode stays on one node: that with the fewest episodes for each of its verifiers."""
+
+    def __init__(self, plan: ClusterPlan) -> None:
+        self._settings = build_tool_settings(plan.config)
+        self._verifiers = Counter(plan.verifiers)
+        self.episodes = Counter[Node]()
+        self._numbers = itertools.count()
+        self._transfers: dict[tuple[Node, str], asyncio.Task[None]] = {}
+
+        # The tools share the verifiers' cores, so their actors reserve none.
+        code = self._settings.collect_code()
+        actor_class = ray.remote(num_cpus=0, max_concurrency=10_000)(ToolActor)
+        self.actors = {
+            node: actor_class.options(**pin_to_node(node)).remote(self._settings, code) for node in self._verifiers
+        }
+
+    def open(self, task: Task) -> Session:
+        node = min(self.actors, key=lambda node: self.episodes[node] / self._verifiers[node])
+        self.episodes[node] += 1
+        return _RemoteSession(self, node, next(self._numbers), task)
+
+    async def provide_database(self, node: Node, task: Task) -> None:
+        if task.database and "sql" in self._settings.tools:
+            key = (node, task.database.digest)
+            if key not in self._transfers:
+                self._transfers[key] = asyncio.create_task(send_database(node, task.database))
+            await asyncio.shield(self._transfers[key])  # other episodes wait for it too
+
+
+class _RemoteSession:
+    def __init__(self, pool: ToolPool, node: Node, number: int, task: Task) -> None:
+        self._pool = pool
+        self._node = node
+        self._actor = pool.actors[node]
+        self._number = number
+        self._task = task
+
+    async def reset(self) -> EnvironmentReport:
+        await self._pool.provide_database(self._node, self._task)
+        return await self._await(self._actor.reset.options(name="begin episode").remote(self._number, self._task))
+
+    async def call(self, call: ToolCall) -> ToolResult:
+        return await self._await(self._actor.ask.options(name="call tool").remote(self._number, "call", call))
+
+    async def get_reward(self) -> EnvironmentReport:
+        return await self._await(self._actor.ask.options(name="end episode").remote(self._number, "get_reward"))
+
+    async def aclose(self) -> None:
+        """Nobody waits for the actor, because the episode may be ending for its loss or for a deadline."""
+        self._pool.episodes[self._node] -= 1
+        self._actor.release.options(name="release tools").remote(self._number)
+
+    async def _await(self, call: Any) -> Any:
+        return await await_result(call, "the tools' actor", CALL_TIMEOUT_S)
+
+
+@asynccontextmanager
+async def start_tools(plan: ClusterPlan) -> AsyncIterator[ToolPool | None]:
+    """Yield the job's tools, or None if it has none. After an error, their processes end with their actors."""
+    if not plan.config.episodes.has_tools:
+        yield None
+        return
+
+    pool = ToolPool(plan)
+    yield pool
+    for actor in pool.actors.values():
+        await await_result(actor.close.options(name="close tools").remote(), "the tools' actor", CALL_TIMEOUT_S)

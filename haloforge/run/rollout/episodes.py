@@ -1,0 +1,151 @@
+"""An episode: the model calls tools and gets their results, until it answers without a call or meets a limit.
+
+`play_episode` has the rules. The model's side is a `Player`: token_episodes.py has that of haloforge's engine, and
+haloforge.benchmark.served_episodes that of a server. Nothing is stored before the end, so an interrupted episode starts
+again.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import aclosing
+from typing import Any, NamedTuple, Protocol
+
+from haloforge.config import RaftConfig
+from haloforge.core.cpus import count_cpus
+from haloforge.core.errors import BadInput
+from haloforge.core.records import ENVIRONMENT_LOST, TOO_MANY_CALLS, Episode, Task, ToolCall, Turn
+from haloforge.judge.tasks.messages import format_messages
+from haloforge.judge.tasks.tool_use import parse_calls
+from haloforge.judge.tools.definitions import ToolSettings
+from haloforge.judge.tools.results import MALFORMED, ToolResult, report_failure
+from haloforge.judge.tools.runner import Session, Tools
+
+UNREAD_CALL = ToolCall("unknown", "{}")
+"""Stands for a call of which not even the name can be read."""
+_THOUGHT = re.compile(r"<think>\n(.*?)\n</think>\n\n", re.S)
+
+
+class Attempt(NamedTuple):
+    """A call that the model has written."""
+
+    call: ToolCall
+    problem: str = ""
+    """Why it cannot be run."""
+
+
+class ModelTurn(NamedTuple):
+    message: Turn
+    finish_reason: str
+    attempts: Sequence[Attempt] = ()
+
+
+class Player(Protocol):
+    """The model's side of one episode."""
+
+    def begin(self, observation: str) -> None:
+        """Take the text that the environment adds to the user's last message."""
+
+    async def take_turn(self) -> ModelTurn: ...
+
+    def add_results(self, results: Sequence[Turn]) -> bool:
+        """Take the results of the last turn's calls. Return False if they leave no room for another turn."""
+
+
+class Played(NamedTuple):
+    episode: Episode
+    answer: str
+    """The text of the model's last message, which verifiers judge."""
+    finish_reason: str
+
+
+async def play_episode(player: Player, tools: Tools, task: Task, max_calls: int) -> Played:
+    turns: list[Turn] = []
+    results: list[ToolResult] = []
+
+    async with aclosing(tools.open(task)) as session:
+        report = await session.reset()
+        observation = report.observation
+        player.begin(observation)
+
+        while True:
+            message, finish_reason, attempts = await player.take_turn()
+            turns.append(message)
+            if finish_reason != "stop" or not attempts:
+                break
+            if len(results) + len(attempts) > max_calls:
+                finish_reason = TOO_MANY_CALLS
+                break
+
+            new_results = await _run_calls(session, attempts, task)
+            result_turns = [
+                Turn("tool", result.text, tool_name=call.name, call_id=call.id)
+                for (call, _), result in zip(attempts, new_results, strict=False)
+            ]
+            results += new_results
+            turns += result_turns
+            if new_results[-1].ends_episode:
+                finish_reason = ENVIRONMENT_LOST
+                break
+            if not player.add_results(result_turns):
+                finish_reason = "length"
+                break
+
+        if finish_reason != ENVIRONMENT_LOST:
+            report = await session.get_reward()
+
+    failures = Counter(result.failure for result in results if result.failure)
+    episode = Episode(
+        _format_as_trl(turns), len(results), dict(failures), observation, report.reward, report.attributes
+    )
+    return Played(episode, message.text, finish_reason)
+
+
+async def _run_calls(session: Session, attempts: Sequence[Attempt], task: Task) -> list[ToolResult]:
+    """Run a turn's calls in their order, because a later one may depend on what an earlier one has changed."""
+    names = [json.loads(schema)["function"]["name"] for schema in task.tool_use.schemas]
+    results = []
+    for call, problem in attempts:
+        if not problem and call.name not in names:
+            problem = f"there is no tool {call.name[:80]}; the tools are {', '.join(names)}"
+        results.append(report_failure(MALFORMED, problem) if problem else await session.call(call))
+        if results[-1].ends_episode:
+            break
+    return results
+
+
+def read_attempt(written: Any) -> Attempt:
+    """Read one of the `tool_calls` of a model's message."""
+    try:
+        (call,) = parse_calls([written], "the message")
+    except BadInput as e:
+        return Attempt(UNREAD_CALL, str(e))
+    return Attempt(call)
+
+
+def _format_as_trl(turns: Sequence[Turn]) -> tuple[dict[str, Any], ...]:
+    """Return the messages as TRL gives them to a reward function, which is with each thought in a field of its own."""
+    messages = format_messages(turns)
+    for message in messages:
+        thought = _THOUGHT.match(message["content"]) if message["role"] == "assistant" else None
+        if thought:
+            message |= {"reasoning_content": thought[1], "content": message["content"][thought.end() :]}
+    return tuple(messages)
+
+
+def build_tool_settings(config: RaftConfig) -> ToolSettings:
+    block = config.episodes
+    limits = {
+        "max_workers": count_cpus(),
+        "cpu_s": config.limits.cpu_s,
+        "compile_cpu_s": config.limits.compile_cpu_s,
+        "memory_mb": config.limits.memory_mb,
+        "python_packages": config.verifier.python_packages,
+        "allow_weak": config.allow_weak,
+    }  # without verifier.mounts, which may hold tests
+    return ToolSettings(
+        block.tools, block.environment, block.timeout_s, block.max_result_characters, block.processes, limits
+    )

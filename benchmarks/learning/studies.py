@@ -19,6 +19,8 @@ from haloforge.stats.interval import estimate_mean
 from haloforge.stats.outcomes import make_outcomes
 
 STUDENT = "HuggingFaceTB/SmolLM2-135M-Instruct"
+TOOL_MODEL = "ibm-granite/granite-4.0-350m"
+"""The model of the studies with tools. The chat template of STUDENT drops calls."""
 Scores = Mapping[str, float]
 """From 0 to 1, by the id of a task."""
 

@@ -2,8 +2,11 @@
 
 import re
 
-from benchmarks.learning import contest
+import pytest
+
+from benchmarks.learning import contest, gym_verifiers
 from benchmarks.learning.studies import format_gain
+from haloforge.core.records import Task
 
 
 def test_only_distinct_programs_that_compile_read_and_print_count():
@@ -20,3 +23,25 @@ def test_the_tasks_of_one_function_widen_the_interval_of_a_gain():
     assert re.fullmatch(r"\+50\.0 \(\+2\d\.\d to \+6\d\.\d\)", format_gain(before, after))
     in_two_functions = {str(n): str(n // 20) for n in range(40)}
     assert re.fullmatch(r"\+50\.0 \(-\d+\.\d to \+100\.0\)", format_gain(before, after, in_two_functions))
+
+
+@pytest.mark.parametrize(
+    ("answer", "completion", "is_right"),
+    [
+        ("1440", "The product is 1,440.0, for 32 and 45.", True),
+        ("1440", "1440 or 1441", False),
+        ("1440", "14400", False),
+        ("Monday", "Not Sunday, but monday.", True),
+        ("Monday", "Monday or Tuesday", False),
+        ("3/4", r"$\frac{3}{4}$", True),
+    ],
+)
+def test_an_answer_counts_in_any_format_but_not_among_guesses(answer, completion, is_right):
+    task = Task("a", "What is 32 * 45?", metadata={"gold_answer": answer})
+    assert gym_verifiers.says_answer(completion, task) is is_right
+
+
+def test_a_program_is_judged_by_what_it_prints():
+    task = Task("a", "What is 32 * 45?", metadata={"gold_answer": "1440"})
+    assert gym_verifiers.prints_answer("```python\nprint(32 * 45)\n```", task)
+    assert not gym_verifiers.prints_answer("```python\nprint(1440)\nexit(1)\n```", task)

@@ -32,7 +32,7 @@ TARGET = 0.45
 RATES = ("5e-5", "1e-4", "2e-4")
 TRIAL_MINUTES = 15
 TRL_MINUTES = 60
-OUR_CHECKPOINTS = 5
+OUR_CHECKPOINTS = 4
 VLLM_ON_CPU = {"VLLM_CPU_KVCACHE_SPACE": "1", "VLLM_CPU_OMP_THREADS_BIND": "nobind", "TORCHDYNAMO_DISABLE": "1"}
 
 
@@ -55,14 +55,13 @@ def describe_ratio(ours: Sequence[Point], theirs: Sequence[Point]) -> str:
     if our_minutes is None:
         return f"haloforge has not reached {TARGET:.0%} twice in a row"
 
+    # TRL's checkpoints lie far apart, so it is credited with all the time since its last one that fell short.
     their_minutes = find_arrival(theirs)
-    if their_minutes is not None:
-        ratio = their_minutes / our_minutes
-        return f"haloforge {our_minutes:.1f} min, TRL {their_minutes:.1f} min: {ratio:.1f} times sooner"
+    short = [point.checkpoint.minutes for point in theirs if point.rate < TARGET]
+    bound = max((minutes for minutes in short if their_minutes is None or minutes < their_minutes), default=0.0)
 
-    # At best, TRL's last checkpoint is the first of two.
-    bound = theirs[-1].checkpoint.minutes
-    return f"haloforge {our_minutes:.1f} min, TRL {bound:.1f} or more: at least {bound / our_minutes:.1f} times sooner"
+    span = f"more than {bound:.1f}" if their_minutes is None else f"{bound:.1f} to {their_minutes:.1f}"
+    return f"haloforge {our_minutes:.1f} min, TRL {span}: at least {bound / our_minutes:.1f} times sooner"
 
 
 class Race(Study):
@@ -90,14 +89,8 @@ class Race(Study):
         return Point(checkpoint, self.score(f"{folder.name}-{checkpoint.name}", folder / checkpoint.name))
 
     def score_curve(self, folder: Path) -> list[Point]:
-        """Score the checkpoints until the target is reached, and then the last one."""
-        timeline = read_timeline(folder)
-        curve: list[Point] = []
         with offer_engine_server():
-            for checkpoint in timeline:
-                if find_arrival(curve) is None or checkpoint == timeline[-1]:
-                    curve.append(self.score_checkpoint(folder, checkpoint))
-        return curve
+            return [self.score_checkpoint(folder, checkpoint) for checkpoint in read_timeline(folder)]
 
     def try_rates(self) -> dict[str, Point]:
         """Return where each rate stands after its trial."""

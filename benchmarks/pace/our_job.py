@@ -15,7 +15,7 @@ from haloforge.run.loop.resuming import find_average
 
 POLL_S = 2.0
 SAMPLES_BETWEEN_CHECKPOINTS = 250
-"""That is every second update. TRL's checkpoints are about half as many samples apart."""
+"""That is every second update. TRL's checkpoints are about as many samples apart."""
 
 
 def train(model: str, tasks: Path, folder: Path, checkpoints: int) -> None:

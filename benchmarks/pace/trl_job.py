@@ -29,7 +29,7 @@ SAMPLES_PER_PASS = 4
 WARMUP_STEPS = 8
 MAX_NEW_TOKENS = 48
 """Enough for one line. haloforge's side keeps its default limit, and so pays for the answers that go on."""
-MINUTES_BETWEEN_CHECKPOINTS = 7.5
+MINUTES_BETWEEN_CHECKPOINTS = 15
 
 
 class Clock(TrainerCallback):

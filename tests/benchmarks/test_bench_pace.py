@@ -18,9 +18,17 @@ def test_the_target_counts_once_two_checkpoints_in_a_row_reach_it(rates, minutes
     assert find_arrival(make_curve(*rates)) == minutes
 
 
-def test_a_side_that_never_arrives_gives_a_bound_and_no_ratio():
-    ours = make_curve(0.5, 0.5)
+@pytest.mark.parametrize(
+    ("rates", "ending"),
+    [
+        ((0.3, 0.3, 0.45, 0.45, 0.3), "TRL 20.0 to 30.0: at least 2.0 times sooner"),
+        ((0.3, 0.3, 0.45), "TRL more than 20.0: at least 2.0 times sooner"),
+        ((0.3, 0.5, 0.3), "TRL more than 30.0: at least 3.0 times sooner"),
+    ],
+)
+def test_the_ratio_is_a_lower_bound_that_favours_trl(rates, ending):
+    assert describe_ratio(make_curve(0.5, 0.5), make_curve(*rates)).endswith(ending)
 
-    assert describe_ratio(ours, make_curve(0.3, 0.45, 0.45)).endswith(": 2.0 times sooner")
-    assert describe_ratio(ours, make_curve(0.3, 0.3, 0.45)).endswith(": at least 3.0 times sooner")
-    assert "has not reached" in describe_ratio(make_curve(0.5, 0.4), ours)
+
+def test_there_is_no_ratio_unless_haloforge_arrives():
+    assert "has not reached" in describe_ratio(make_curve(0.5, 0.4), make_curve(0.3, 0.3))

@@ -84,6 +84,11 @@ HALF_CHARACTER = re.compile(r"[\ud800-\udc7f\udd00-\udfff]")
 """Matches a lone surrogate, except U+DC80 to U+DCFF, which tests use for bytes that are not valid text."""
 
 
+def is_abstention(status: str, trust: str | None) -> bool:
+    """Whether the user's own code has declined to judge an answer. A built-in verifier declines only whole tasks."""
+    return status == UNKNOWN and trust == "custom"
+
+
 def _mend(record: object, *names: str) -> None:
     """Replace lone surrogates in these fields of a frozen record, because they cannot be written to a file."""
     for name in names:

@@ -16,12 +16,11 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any, NamedTuple
 
-from haloforge.core.records import ENVIRONMENT_LOST, SCORED, TOO_MANY_CALLS, UNDECIDED
+from haloforge.core.records import ENVIRONMENT_LOST, SCORED, TOO_MANY_CALLS, UNDECIDED, is_abstention
 from haloforge.page.following import FollowedFile, Stamp, read_stamp
 from haloforge.page.tasks import TaskIndex
 from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.reports.skip_reasons import SKIP_REASONS
-from haloforge.run.rollout.abstention import is_abstention
 from haloforge.run.rollout.verified import solves
 
 MAX_SAMPLES = 1_000_000

@@ -15,6 +15,7 @@ from haloforge.config import RaftConfig, flatten
 from haloforge.config.former_keys import rename_former_keys
 from haloforge.config.schedule import read_schedule_settings, resolve_schedule
 from haloforge.core.files import RowFile, format_json_line, write_text
+from haloforge.core.records import is_abstention
 from haloforge.run.folders.statistics import (
     Checkpoint,
     CheckpointEntry,
@@ -28,7 +29,6 @@ from haloforge.run.folders.statistics import (
     make_split,
 )
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
-from haloforge.run.rollout.abstention import is_abstention
 
 
 class Folder(Protocol):

@@ -10,12 +10,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from haloforge.core.files import RowFile
-from haloforge.core.records import SCORED, UNDECIDED, UNKNOWN, WRONG_ANSWER, Task, VerifiedSample, VerifyResult
-
-
-def is_abstention(status: str, trust: str | None) -> bool:
-    """Whether the user's own code has declined to judge an answer. A built-in verifier declines only whole tasks."""
-    return status == UNKNOWN and trust == "custom"
+from haloforge.core.records import (
+    SCORED,
+    UNDECIDED,
+    WRONG_ANSWER,
+    Task,
+    VerifiedSample,
+    VerifyResult,
+    is_abstention,
+)
 
 
 def choose_floor(start_rewards: Iterable[float]) -> float:

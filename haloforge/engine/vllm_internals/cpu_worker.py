@@ -27,16 +27,28 @@ class Worker(CPUWorker):
         super().load_model(**options)
         sampler = getattr(self.model_runner.sampler, "topk_topp_sampler", None)  # vLLM's other runner has its own
         if sampler is not None and self.model_config.get_vocab_size() >= MIN_VOCABULARY:
-            sampler.forward = sample_tokens
+            wants_logprobs = self.model_config.logprobs_mode == "processed_logprobs"
+            sampler.forward = partial(sample_tokens, wants_logprobs=wants_logprobs)
 
 
 def sample_tokens(
-    logits: torch.Tensor, generators: Mapping[int, torch.Generator], k: torch.Tensor | None, p: torch.Tensor | None
-) -> tuple[torch.Tensor, None]:
-    """Sample a token from each row of the logits (B, V) by inverse CDF. One row at a time fits in the CPU cache."""
+    logits: torch.Tensor,
+    generators: Mapping[int, torch.Generator],
+    k: torch.Tensor | None,
+    p: torch.Tensor | None,
+    wants_logprobs: bool = False,
+) -> tuple[torch.Tensor, torch.Tensor | None]:
+    """Sample a token from each row of the logits (B, V) by inverse CDF. One row at a time fits in the CPU cache.
+
+    Args:
+        wants_logprobs: also return the log-probabilities (B, V) of the distribution that was sampled from.
+    """
+    logits = apply_top_k_top_p(logits, k, p)
     tokens = []
-    for row_index, row in enumerate(apply_top_k_top_p(logits, k, p)):
+    for row_index, row in enumerate(logits):
         cumulative = row.softmax(0, dtype=torch.float32).cumsum(0, dtype=torch.float64)
         draw = torch.rand((), dtype=torch.float64, generator=generators.get(row_index)) * cumulative[-1]
         tokens.append(torch.searchsorted(cumulative[:-1], draw, right=True))
-    return torch.stack(tokens), None
+
+    logprobs = logits.log_softmax(-1, dtype=torch.float32) if wants_logprobs else None
+    return torch.stack(tokens), logprobs

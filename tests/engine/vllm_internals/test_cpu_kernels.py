@@ -66,3 +66,30 @@ def test_tokens_come_with_their_probabilities_and_depend_only_on_their_own_seed(
     tokens = sample(range(4000))
     assert {token: count / 4000 for token, count in Counter(tokens).items()} == pytest.approx(expected, abs=0.03)
     assert sample(range(100, 140)) == tokens[100:140]
+
+
+@pytest.mark.parametrize("mode", ["raw_logprobs", "processed_logprobs"])
+def test_our_sampler_returns_the_logprobs_that_vllms_would(monkeypatch, mode):
+    """GRPO and RLOO ask for the processed ones, and no tiny model's vocabulary is large enough for our sampler."""
+    from types import SimpleNamespace
+
+    import torch
+    from vllm.model_executor.layers import utils
+    from vllm.v1.sample.sampler import Sampler
+
+    from haloforge.engine.vllm_internals import cpu_worker
+
+    monkeypatch.setattr(cpu_worker.CPUWorker, "load_model", lambda _: None)
+    monkeypatch.setattr(utils, "dispatch_cpu_unquantized_gemm", utils.dispatch_cpu_unquantized_gemm)
+    worker = object.__new__(cpu_worker.Worker)
+    worker.model_runner = SimpleNamespace(sampler=Sampler(mode))
+    worker.model_config = SimpleNamespace(logprobs_mode=mode, get_vocab_size=lambda: cpu_worker.MIN_VOCABULARY)
+    worker.load_model()
+
+    sampler = worker.model_runner.sampler.topk_topp_sampler
+    logits = torch.tensor([[0.6, 0.1, 0.3], [0.2, 0.3, 0.5]]).log()
+    top_p = torch.full((2,), 0.75)
+    _, ours = sampler.forward(logits.clone(), {}, None, top_p)
+    _, theirs = sampler.forward_native(logits.clone(), {}, None, top_p)
+    assert sampler.forward.func is cpu_worker.sample_tokens
+    torch.testing.assert_close(ours, theirs)

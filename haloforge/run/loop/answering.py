@@ -13,6 +13,7 @@ from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline, TimeIsUp, keep_deadline
 from haloforge.core.files import RowFile, format_json_line, write_text
 from haloforge.core.records import SampleRequest, Task, VerifiedSample
+from haloforge.engine.seeds import derive_seed
 from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.weight_sync import WeightSync
@@ -46,6 +47,12 @@ class Answering:
             max_new_tokens=self.config.generation.max_new_tokens,
             form=task.form,
         )
+
+    def make_test_request(self, task: Task, cycle: int, index: int = 0, temperature: float = 0.0) -> SampleRequest:
+        """Return the request for one of a test task's answers. The first is greedy."""
+        seed = derive_seed(self.config.seed, "evaluate", cycle, task.id, index)
+        id_ = f"{cycle}/eval/{task.id}/{index}"
+        return replace(self.make_greedy_request(task, cycle), id=id_, index=index, seed=seed, temperature=temperature)
 
     async def answer(
         self,

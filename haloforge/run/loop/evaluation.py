@@ -16,7 +16,6 @@ from haloforge.config.deadline import TimeIsUp
 from haloforge.config.raft import EvaluationBlock
 from haloforge.core.files import RowFile, format_json_line, write_text
 from haloforge.core.records import SampleRequest, Task, VerifiedSample
-from haloforge.engine.seeds import derive_seed
 from haloforge.progress.time_sheet import WALL_CLOCK
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import (
@@ -199,14 +198,13 @@ class Evaluator:
 
         # Shuffle, so that the prompts finished before a deadline are a random subset.
         ids = shuffle_ids(tasks, self.config.seed) if self.answering.deadline else list(tasks)
-        for prompt_id in ids:
-            greedy = self.answering.make_greedy_request(tasks[prompt_id], cycle)
+        for id_ in ids:
+            task = tasks[id_]
             for index, temperature in enumerate(temperatures):
-                seed = derive_seed(self.config.seed, "evaluate", cycle, prompt_id, index)
-                id_ = f"{cycle}/eval/{prompt_id}/{index}"
-                yield replace(greedy, id=id_, index=index, seed=seed, temperature=temperature)
-            if cycle == 0 and greedy.task.few_shot:
-                yield replace(greedy, id=f"0/eval/{prompt_id}/help", for_training=True)
+                yield self.answering.make_test_request(task, cycle, index, temperature)
+            if cycle == 0 and task.few_shot:
+                greedy = self.answering.make_greedy_request(task, cycle)
+                yield replace(greedy, id=f"0/eval/{id_}/help", for_training=True)
 
 
 def _reuse_samples(source: RowFile, target: RowFile, requests: Sequence[SampleRequest]) -> None:

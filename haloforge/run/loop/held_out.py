@@ -70,9 +70,17 @@ class HeldOut:
         The answers are those that its validation or test begins with, so they cost no extra time.
         """
         start = Checkpoint(0)
-        stage: StageName = "validate" if self.validation else "evaluate"
-        files = self._folder.validation_rows(start) if self.validation else self._folder.evaluation_rows(start)
-        tasks = self.validation or next(iter(self.sets.values()))
+        stage: StageName
+        if self.validation:
+            stage = "validate"
+            tasks = self.validation
+            files = self._folder.validation_rows(start)
+            make_request = self._answering.make_greedy_request
+        else:
+            stage = "evaluate"
+            tasks = next(iter(self.sets.values()))
+            files = self._folder.evaluation_rows(start)
+            make_request = self._answering.make_test_request
         ids = shuffle_ids(tasks, self._config.seed)
 
         # An interrupted command may have left answers, and those take no time.
@@ -80,7 +88,7 @@ class HeldOut:
         begun = max((position for position, id_ in enumerate(ids, 1) if id_ in stored_ids), default=0)
         ids = ids[: begun + MIN_TASKS]
 
-        requests = [self._answering.make_greedy_request(tasks[id_], cycle=0) for id_ in ids]
+        requests = [make_request(tasks[id_], cycle=0) for id_ in ids]
         verified = await self._answering.answer(stage, start, requests, files)
         if len(verified) < len(requests):
             log.warning("the deadline came before the starting model was timed; the same command resumes from here")

@@ -10,7 +10,7 @@ import pytest
 
 from haloforge.config import RaftConfig
 from haloforge.core.errors import LossNotFinite
-from haloforge.run.folders.statistics import CycleEntry, UpdateEntry
+from haloforge.run.folders.statistics import CycleEntry, EpisodeFigures, UpdateEntry
 from haloforge.run.loop.forecast import forecast
 from haloforge.run.loop.update_planning import decide_update_size, keep_update_size
 from haloforge.run.reports.report import compare_with_control
@@ -34,7 +34,7 @@ def test_each_update_samples_from_the_model_that_the_last_one_left(tmp_path):
     entry = statistics["cycles"][1]
     assert (entry["updates"], entry["samples"], entry["optimizer_steps"]) == (4, 40, entry["kept"])
     rare = {"warnings", "kept_update", "is_removed", "eval_unfinished", "references", "validation"}
-    assert set(entry) | rare == CycleEntry.__optional_keys__
+    assert set(entry) | rare | EpisodeFigures.__optional_keys__ == CycleEntry.__optional_keys__
     assert entry["swap"]["proof"]["decided_by"] == "exact and behaviour"
     assert not list(run.folder.path.glob("cycle_*_update_*")), "only the cycles' own adapters stay"
     assert not list(run.folder.path.glob("cycle_*_final/optimizer.pt"))

@@ -79,8 +79,8 @@ def measure_times(size: int) -> dict[str, float]:
     with tempfile.TemporaryDirectory() as scratch:
         healthy = play_night(learners.HEALTHY, size, Path(scratch, "healthy"))
         short = play_night(learners.HEALTHY, size, Path(scratch, "short"), seconds=HOUR)
-        # These two end sooner, because what they measure is over by then.
-        harmful = play_night(learners.HARMFUL_REFERENCES, size, Path(scratch, "harmful"), seconds=3 * HOUR)
+        # These two end sooner, because what they measure is over by then. Five hours still leave the sets whole.
+        harmful = play_night(learners.HARMFUL_REFERENCES, size, Path(scratch, "harmful"), seconds=5 * HOUR)
         collapsing = play_night(learners.COLLAPSING, size, Path(scratch, "collapsing"), seconds=5 * HOUR)
 
     return {

@@ -20,8 +20,8 @@ from haloforge.run.loop.training_tasks import shuffle_ids
 log = logging.getLogger("haloforge")
 
 TIME_SHARE = 0.015
-"""A drawn set gets the tasks that the starting model answers in this share of the time. An hour has up to eleven
-validations and two tests, which then take a fifth of it."""
+"""A drawn set gets the tasks that the starting model answers in this share of the time. A fifth of an hour then
+holds two tests and eleven validations."""
 MIN_TASKS = 50
 """No set is cut to fewer tasks than this. It is also the number on which the starting model is timed."""
 SHARE_KEYS = {VALIDATION_SET: "evaluation.validation_share", TEST_SET: "evaluation.holdout"}

@@ -22,6 +22,7 @@ from haloforge import config as schema
 from haloforge.config import ConfigLayer, RaftConfig, ResolvedConfig, SftConfig
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import format_json_line, stop_on_write_error, write_text
+from haloforge.core.long_numbers import to_json
 from haloforge.judge.languages.sql.engines import refuse_address
 from haloforge.judge.languages.sql.rows import is_sql_row
 from haloforge.judge.tasks.plain import convert_types, drop_table_nulls
@@ -198,7 +199,8 @@ def _write_tasks(tasks: Any, output: Path, keeps_nulls: bool) -> Path:
             refuse_address(str(row.get("database")))  # a database URL may hold a password, which must not be written
         files = {name: _locate_files(row[name], output) for name in PATH_FIELDS if name in row}
         try:
-            lines.append(format_json_line(row | files))
+            # Not `format_json_line`: a stored run knows this file by a digest of its text.
+            lines.append(to_json(row | files, ensure_ascii=False) + "\n")
         except (TypeError, ValueError) as e:
             raise BadInput(f"task {number} cannot be stored as JSON: {e}") from e
     text = "".join(lines)

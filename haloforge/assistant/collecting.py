@@ -10,11 +10,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
-from haloforge.core.files import write_text
+from haloforge.core.files import format_json_line, write_text
 from haloforge.core.long_numbers import from_json
 from haloforge.core.records import PASSED, Task, VerifyResult
 from haloforge.judge.tasks.prompts import compute_content_digest, format_prompt_row
-from haloforge.judge.verdicts.rows import format_ascii_line
 
 MAX_FILE_BYTES = 64 * 2**20
 """The size limit of the collection, which is rewritten whole for each new task."""
@@ -44,7 +43,7 @@ def collect_task(file: Path, task: Task, result: VerifyResult) -> str:
         with _lock_folder(file.parent):
             lines = _read_lines(file)
             other_lines = [line for row_id, line in lines if row_id != id]
-            write_text(file, "".join([*other_lines, format_ascii_line(format_prompt_row(task))]))
+            write_text(file, "".join([*other_lines, format_json_line(format_prompt_row(task))]))
     except (OSError, BadInput) as e:  # a failure to collect must not lose the verdict
         return f"no: {e}"
     return "yes" if len(other_lines) == len(lines) else "yes, in place of the earlier task with this prompt"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable
 from typing import Annotated
 
@@ -14,7 +13,7 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.former_keys import FORMER_RAFT_KEYS, FORMER_SFT_KEYS
 from haloforge.config.other_names import FINE_TUNING_KEYS, LLAMAHOME_KEYS
 from haloforge.core.errors import BadInput
-from haloforge.progress.terminal import exit_on_error
+from haloforge.progress.terminal import exit_on_error, write_json
 from haloforge.run.folders import output
 
 CONFIG_SCHEMAS: dict[str, type[RaftConfig] | type[SftConfig]] = {"raft": RaftConfig, "sft": SftConfig}
@@ -75,7 +74,7 @@ def check_verifier(file: str, config: RaftConfig | SftConfig) -> None:
 def print_schema(kind: Annotated[str, typer.Argument(help="raft or sft")] = "raft") -> None:
     """Print the JSON schema, for editors that complete and check YAML."""
     with exit_on_error():
-        print(json.dumps(find_schema(kind).model_json_schema(), indent=2, ensure_ascii=False))
+        write_json(find_schema(kind).model_json_schema(), indent=2)
 
 
 def choose_schema(kind: str | None, keys: Iterable[str]) -> type[RaftConfig] | type[SftConfig]:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import asdict
 from typing import Any
 
 from haloforge.commands.options import AsJson
-from haloforge.progress.terminal import exit_on_error, show
+from haloforge.progress.terminal import exit_on_error, show, write_json
 from haloforge.readiness import format_checks, hardware
 from haloforge.readiness.machine import Machine
 
@@ -17,7 +16,7 @@ def info(as_json: AsJson = False) -> None:
     with exit_on_error():
         machine = Machine()
         if as_json:
-            show(json.dumps(describe_machine(machine), indent=2))
+            write_json(describe_machine(machine), indent=2)
         else:
             show(*format_machine(machine))
 

@@ -7,21 +7,12 @@ from typing import Annotated, Any
 
 import typer
 
-from haloforge.progress.terminal import write_out
-
 AsJson = Annotated[bool, typer.Option("--json", help="print JSON")]
 Debug = Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="check everything and print what would run, but start nothing")]
 Quiet = Annotated[bool, typer.Option("--quiet", help="print only warnings, errors and the result")]
 Set = Annotated[list[str] | None, typer.Option("--set", help="set any key: lora.r=32")]
 SkipBad = Annotated[bool, typer.Option("--skip-bad", help="leave out rows that cannot be read or verified")]
-
-
-def show_json(result: Mapping[str, Any]) -> None:
-    """Print a result for `--json`: one object a line."""
-    from haloforge.judge.verdicts.rows import format_ascii_line
-
-    write_out(format_ascii_line(result))
 
 
 def collect_settings(flags: Mapping[str, Any], set_: Iterable[str] | None) -> dict[str, Any]:

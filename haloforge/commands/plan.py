@@ -13,7 +13,7 @@ from typing import Annotated, Any
 import typer
 
 from haloforge.actors.cpu_plan import plan_cpus
-from haloforge.commands.options import AsJson, Debug, Set, collect_settings, show_json
+from haloforge.commands.options import AsJson, Debug, Set, collect_settings
 from haloforge.commands.raft import Checkpoint, Config, Model, Prompts
 from haloforge.config import RaftConfig
 from haloforge.core.cpus import count_cpus
@@ -25,7 +25,7 @@ from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES
 from haloforge.hardware.sizing import ASSUMED_PROMPT_TOKENS, Sizing, apply_gpu_plan
 from haloforge.hardware.spreading import FreeResources, place_engines
 from haloforge.jobs import raft
-from haloforge.progress.terminal import exit_on_error, show
+from haloforge.progress.terminal import exit_on_error, show, write_json
 
 log = logging.getLogger("haloforge")
 
@@ -75,7 +75,7 @@ def show_plan(
     """Print the plan and its warnings. Then raise NotEnoughMemory if the run does not fit."""
     description = describe_plan(config, gpus, machines, cpus)
     if as_json:
-        show_json(description)
+        write_json(description)
     else:
         show(*format_plan(description))
     for warning in description["warnings"]:

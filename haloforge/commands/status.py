@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
-from haloforge.commands.options import AsJson, show_json
-from haloforge.progress.terminal import exit_on_error, show
+from haloforge.commands.options import AsJson
+from haloforge.progress.terminal import exit_on_error, show, write_json
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports import report
 from haloforge.run.reports.status import find_run_folder, read_status
@@ -31,7 +31,7 @@ def show_status(
             by_actor = fetch_statuses(status.progress["ray_address"], status.progress["namespace"])
 
         if as_json:
-            show_json(status.describe() | ({"actors": by_actor} if actors else {}))
+            write_json(status.describe() | ({"actors": by_actor} if actors else {}))
             return
         show(*(f"{name}: {report.format_status(actor_status)}" for name, actor_status in by_actor.items()))
         if status.statistics["cycles"]:

@@ -13,7 +13,7 @@ import typer
 from typer.core import TyperCommand
 
 from haloforge import config as schema
-from haloforge.commands.options import AsJson, Debug, show_json
+from haloforge.commands.options import AsJson, Debug
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
 from haloforge.core.ownership import has_content, is_json_with, require_own_file
@@ -23,7 +23,7 @@ from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verdicts.rows import VerdictRows, make_result_row
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
-from haloforge.progress.terminal import cancel_on_sigterm, exit_on_error, print_to_stderr, show
+from haloforge.progress.terminal import cancel_on_sigterm, exit_on_error, print_to_stderr, show, write_json
 
 if TYPE_CHECKING:
     from haloforge.commands.verify_job import VerifyJob
@@ -147,13 +147,13 @@ async def run_job(
             if rows:
                 rows.append(make_result_row(id, result))
             elif as_json:
-                show_json({"id": id, **summarise_verdict(result, answer)})
+                write_json({"id": id, **summarise_verdict(result, answer)})
             elif single:
                 show(*format_verdict(id, result))
                 if result.status == COMPILED and not job.settings.get("check_only"):
                     show(f"  {NOTHING_CHECKED}")
             else:
-                show_json(make_result_row(id, result))
+                write_json(make_result_row(id, result))
 
         for bad_row in job.bad:
             if bad_row.id not in finished:
@@ -172,7 +172,7 @@ async def run_job(
 
     if as_json and rows:
         counts = {"verdicts": stage.done, "good": stage.solved, "statuses": dict(stage.statuses)}
-        show_json(counts | {"output": paths.format_path(rows.path)})
+        write_json(counts | {"output": paths.format_path(rows.path)})
     elif not single and not quiet:
         print_summary(stage, from_cache, rows)
     return stage

@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import IO, Any
 
 from haloforge.core.errors import HaloforgeError, RunStopped, find_first_error
-from haloforge.core.long_numbers import from_json, to_json
+from haloforge.core.escapes import format_json
+from haloforge.core.long_numbers import from_json
 
 
 @contextmanager
@@ -177,7 +178,7 @@ def rename_if_absent(new: Path, folder: Path) -> None:
 
 
 def format_json_line(row: Mapping[str, Any]) -> str:
-    return to_json(row, ensure_ascii=False) + "\n"
+    return format_json(row) + "\n"
 
 
 def read_whole_lines(path: Path) -> Iterator[bytes]:
@@ -190,9 +191,8 @@ def read_whole_lines(path: Path) -> Iterator[bytes]:
 class RowFile:
     """An append-only JSONL file. Reading never changes it; the first append removes an incomplete last row."""
 
-    def __init__(self, path: Path, to_line: Callable[[Mapping[str, Any]], str] = format_json_line) -> None:
+    def __init__(self, path: Path) -> None:
         self.path = path
-        self._to_line = to_line
         self._file: IO[bytes] | None = None
 
     def read(self) -> Iterator[dict[str, Any]]:
@@ -226,7 +226,7 @@ class RowFile:
         with stop_on_write_error(self.path):
             self.open()
             assert self._file is not None
-            self._file.write(self._to_line(row).encode())
+            self._file.write(format_json_line(row).encode())
             self._file.flush()
 
     def close(self) -> None:

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import format_json
 
 
 @dataclass(frozen=True)
@@ -27,7 +28,7 @@ class Launch:
     def format_job(self, *entrypoint: str | Path) -> str:
         upload: tuple[str, ...] = ("--working-dir", self.folder) if self.is_uploaded else ()
         if upload and self.folder != ".":  # as cluster/submit.sh does, so that the next job can name it too
-            upload += ("--metadata-json", json.dumps({"submitted_from": self.folder}))
+            upload += ("--metadata-json", format_json({"submitted_from": self.folder}))
         submit = format_command("ray", "job", "submit", "--address", str(self.head), *upload, "--", *entrypoint)
         return f"RAY_AUTH_MODE=token {submit}" if os.environ.get("RAY_AUTH_MODE", "token") == "token" else submit
 

@@ -10,6 +10,7 @@ from typing import Any
 import yaml
 
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import CONTROL_CHARACTER, escape_control_characters
 
 MAX_YAML_VALUES = 100_000
 """Each use of a YAML alias counts again, because a few lines of aliases can expand to billions of values."""
@@ -95,3 +96,19 @@ def _check_keys(keys: Iterable[yaml.Node]) -> None:
         if key.value in lines:
             raise yaml.YAMLError(f"key {key.value!r} is there twice, in lines {lines[key.value]} and {line}")
         lines[key.value] = line
+
+
+class _Dumper(yaml.SafeDumper):
+    """Puts a text with control characters in double quotes, the only style of YAML that has escapes."""
+
+    def represent_text(self, text: str) -> yaml.ScalarNode:
+        style = '"' if CONTROL_CHARACTER.search(text) else None
+        return self.represent_scalar("tag:yaml.org,2002:str", text, style)
+
+
+_Dumper.add_representer(str, _Dumper.represent_text)
+
+
+def format_yaml(value: Any) -> str:
+    """Format YAML for people to read, with the keys in their order. Only control characters are escaped."""
+    return escape_control_characters(yaml.dump(value, Dumper=_Dumper, sort_keys=False, allow_unicode=True))

@@ -10,7 +10,8 @@ from pathlib import Path
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.files import format_json_line, write_text
+from haloforge.core.files import write_text
+from haloforge.core.long_numbers import to_json
 from haloforge.core.records import Task
 from haloforge.data.prepare import tasks
 from haloforge.data.sets import SETS
@@ -77,7 +78,8 @@ def find_own_file(name: str) -> Path:
 
 def write_tasks(name: str, chosen: Iterable[Task]) -> Path:
     """Write the tasks under HALOFORGE_HOME and return the file. It is named by its content, so none is overwritten."""
-    text = "".join(format_json_line(format_prompt_row(task)) for task in chosen)
+    # Not `format_json_line`: a stored run knows this file by a digest of its text.
+    text = "".join(to_json(format_prompt_row(task), ensure_ascii=False) + "\n" for task in chosen)
     digest = hashlib.sha256(text.encode("utf-8", "replace")).hexdigest()[:12]
     file = paths.home() / "sets" / f"{Path(name).stem}-{digest}.jsonl"
     if not file.is_file():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import shutil
 import time
@@ -14,6 +13,7 @@ from tempfile import TemporaryDirectory
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import format_json
 from haloforge.export import full_model, gguf, judging, onnx
 from haloforge.export.licences import copy_licences
 from haloforge.export.modelfile import build_modelfile
@@ -247,7 +247,7 @@ def _report_loss(
         "greedy": rates.get(name),
         "greedy_as_trained": source.greedy,
     }
-    (out / RESULT_FILE).write_text(json.dumps({**result, "tried": rates}, indent=1) + "\n", encoding="utf-8")
+    (out / RESULT_FILE).write_text(format_json({**result, "tried": rates}, indent=1) + "\n", encoding="utf-8")
 
     if name in measured and name not in estimates:
         return "not measured: no answer could be judged"

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from pathlib import Path
 from typing import Any
 
-import yaml
 from pydantic import BaseModel
 
 from haloforge import config as schema
@@ -17,9 +15,11 @@ from haloforge.benchmark.experiment import AFTER, BEFORE, list_cycle_models
 from haloforge.benchmark.steps import STEPS_FILE
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import format_json
 from haloforge.core.files import stop_on_write_error, write_text
 from haloforge.core.ownership import is_json_with, remember_written
 from haloforge.core.sealing import seal_secrets
+from haloforge.core.strict_yaml import format_yaml
 from haloforge.data.files import SPLIT_COMMAND
 from haloforge.data.questions import ShownDatabase
 from haloforge.improve import defaults
@@ -145,7 +145,7 @@ class ImproveFolder:
         with stop_on_write_error(self.path):
             self.path.mkdir(parents=True, exist_ok=True)
             (self.path / STEPS_FILE).unlink(missing_ok=True)
-        write_text(self.path / REQUEST_FILE, json.dumps(seal_secrets(request), indent=1) + "\n")
+        write_text(self.path / REQUEST_FILE, format_json(seal_secrets(request), indent=1) + "\n")
         write_settings(self.settings, config)
         return config
 
@@ -170,7 +170,7 @@ def describe_options(
 
 
 def write_settings(file: Path, config: BaseModel) -> None:
-    write_text(file, yaml.safe_dump(seal_secrets(config.model_dump(mode="json", exclude_unset=True), keep=True)))
+    write_text(file, format_yaml(seal_secrets(config.model_dump(mode="json", exclude_unset=True), keep=True)))
 
 
 def count_rows(file: Path) -> int:

@@ -6,7 +6,6 @@ failed. Running the same command again retries the failed steps.
 
 from __future__ import annotations
 
-import json
 import logging
 import shutil
 from collections.abc import Callable, Mapping, Sequence
@@ -20,6 +19,7 @@ from haloforge.benchmark.results import Result
 from haloforge.benchmark.steps import StepFailed, Steps, allow_failure
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, MissingTool, RunStopped
+from haloforge.core.escapes import format_json
 from haloforge.core.files import write_text
 from haloforge.core.paths import format_path
 from haloforge.data.questions import ShownDatabase
@@ -353,9 +353,9 @@ class Pipeline:
             self._steps.forget(REPORT_STEP)
             self._steps.forget(EXPORT_STEP)
 
-        write_text(folder.choice, json.dumps({"trained": training_state}) + "\n")
+        write_text(folder.choice, format_json({"trained": training_state}) + "\n")
         choice = regression_check.choose_model(stages[0]) if stages else Choice()
-        write_text(folder.choice, json.dumps({"trained": training_state, "choice": asdict(choice)}, indent=1) + "\n")
+        write_text(folder.choice, format_json({"trained": training_state, "choice": asdict(choice)}, indent=1) + "\n")
         return choice
 
     def _has_time_to_scale(self) -> bool:

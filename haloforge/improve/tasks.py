@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
@@ -14,6 +13,7 @@ from haloforge.benchmark.steps import OUT_OF_TIME, StepFailed, Steps
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import format_json
 from haloforge.core.files import RowFile, stop_on_write_error, write_text
 from haloforge.data.files import read_all_rows
 from haloforge.data.mining.kinds import KIND_NAMES
@@ -178,7 +178,7 @@ class TaskMaker:
         folder = self.folder
         if not self.config.replay.share or self.config.replay.file:
             plan = replace(plan, replay=0)
-        write_text(folder.plan, json.dumps(asdict(plan), indent=1) + "\n")
+        write_text(folder.plan, format_json(asdict(plan), indent=1) + "\n")
 
         rows = read_all_rows(tasks)
         ordinary.write_ordinary_tasks(folder, plan, {str(row.get("prompt")) for row in rows})

@@ -6,7 +6,6 @@ an export, copies the format into its settings with `inherit_prompt_format`, and
 
 from __future__ import annotations
 
-import json
 import logging
 import re
 from dataclasses import dataclass, field, replace
@@ -18,6 +17,7 @@ import yaml
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.former_keys import rename_former_keys
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import format_json
 from haloforge.core.files import write_text
 from haloforge.core.sealing import seal_secrets, unseal_secrets
 from haloforge.model.checkpoint import StartPoint
@@ -89,7 +89,7 @@ def record_prompt_format(model: Path, config: RaftConfig | SftConfig) -> None:
         "chat_template_kwargs": config.model.model_dump(mode="json")["chat_template_kwargs"],
     }
     if any(record.values()):
-        write_text(model / RECORD_FILE, json.dumps(seal_secrets(record, keep=True), ensure_ascii=False) + "\n")
+        write_text(model / RECORD_FILE, format_json(seal_secrets(record, keep=True)) + "\n")
     else:
         (model / RECORD_FILE).unlink(missing_ok=True)  # a full model begins as a copy of its base's files
 

@@ -6,10 +6,9 @@ from collections.abc import Iterator
 from dataclasses import asdict, replace
 from typing import Any
 
-import yaml
-
 from haloforge.config import RaftConfig, find_changed_values
 from haloforge.core.secrecy import select_shown_settings
+from haloforge.core.strict_yaml import format_yaml
 from haloforge.page import curves
 from haloforge.page.findings import NO_GAIN, NOT_MEASURED, TOO_EARLY, Finding, Side, compare_sides
 from haloforge.page.samples import SampleIndex
@@ -58,7 +57,7 @@ def summarise_run(statistics: Statistics, config: dict[str, Any], samples: Sampl
         "validation_set": get_split(statistics)["validation_set"],
         "training": curves.smooth_curves(curves.list_training_curves(cycles)),
         "times": curves.list_times(cycles),
-        "settings": yaml.safe_dump(changed, sort_keys=False, allow_unicode=True) if changed else "",
+        "settings": format_yaml(changed) if changed else "",
     }
 
 

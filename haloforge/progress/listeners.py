@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import os
 import socket
@@ -16,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from haloforge.core.errors import find_first_error
+from haloforge.core.escapes import format_json
 from haloforge.core.files import write_text
 from haloforge.progress.stages import ListenerGroup, ProgressListener, Stage
 from haloforge.progress.terminal import PlainFormatter, cancel_on_sigterm, summarise_error
@@ -212,7 +212,7 @@ class ProgressFile(ProgressListener):
         self._written = self._clock()
         stage = self._stage.record() if self._stage is not None else None
         record = {"schema": 1, "state": state, "how": how, **self.facts, "updated_at": self._written, "stage": stage}
-        write_text(self._file, json.dumps(record, indent=1, ensure_ascii=False, default=list) + "\n", sync=False)
+        write_text(self._file, format_json(record, indent=1, default=list) + "\n", sync=False)
 
 
 def make_terminal_listeners(quiet: bool) -> list[ProgressListener]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import codecs
 import contextlib
 import io
 import logging
@@ -24,7 +25,9 @@ from haloforge.core.errors import (
     RunStopped,
     find_first_error,
 )
+from haloforge.core.escapes import escape_control_characters, format_json
 from haloforge.core.files import stop_on_disk_error
+from haloforge.core.long_numbers import to_json
 from haloforge.core.secrecy import hide_secrets
 from haloforge.processes import interrupts
 
@@ -36,18 +39,6 @@ ERROR_FILE_VARIABLE = "HALOFORGE_ERROR_FILE"
 
 class Terminated(Exception):
     """SIGTERM was received."""
-
-
-def escape_control_characters(text: str) -> str:
-    """Escape the characters that could move a terminal's cursor, ring its bell or hide text.
-
-    Model output and names from a user's file reach messages in many places, and all of them pass through here.
-    """
-    if text.isprintable():
-        return text
-    return "".join(
-        ch if ch.isprintable() or ch in "\n\t" else ch.encode("unicode_escape", "surrogatepass").decode() for ch in text
-    )
 
 
 class PlainFormatter(logging.Formatter):
@@ -200,6 +191,14 @@ def write_out(text: str) -> None:
     except OSError as e:
         _drop(sys.stdout)
         raise RunStopped(f"cannot write to standard output: {e.strerror}") from e
+
+
+def write_json(value: Any, indent: int | None = None) -> None:
+    """Print JSON to standard output. Raises as `write_out`."""
+    encoding = getattr(sys.stdout, "encoding", None) or "utf-8"
+    # JSON is UTF-8. Under any other encoding only its own escapes keep it valid.
+    format_value = format_json if codecs.lookup(encoding).name == "utf-8" else to_json
+    write_out(format_value(value, indent=indent) + "\n")
 
 
 def _drop(stream: Any) -> None:

@@ -19,6 +19,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
+from haloforge.core.escapes import format_json
 from haloforge.core.files import write_text
 from haloforge.hardware.measuring import measure_hardware
 from haloforge.judge import sandbox
@@ -186,4 +187,4 @@ def format_report(model: str, outcomes: Sequence[PartOutcome]) -> Iterator[str]:
         "versions": versions | {"code": versions["code"][:12]},
         "answers": {outcome.part: outcome.figures for outcome in outcomes},
     }
-    yield from ("", "## The same for programs", "", "```json", json.dumps(figures), "```")
+    yield from ("", "## The same for programs", "", "```json", format_json(figures), "```")

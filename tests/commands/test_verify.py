@@ -20,11 +20,12 @@ from haloforge.commands.verifiers import format_node
 from haloforge.commands.verify import format_verdict, run_job
 from haloforge.commands.verify_job import prepare_job
 from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.files import format_json_line
 from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Task, VerifyResult
 from haloforge.judge.judge import Judge
 from haloforge.judge.judging import verify_answers
 from haloforge.judge.verdicts.cache import VerdictCache
-from haloforge.judge.verdicts.rows import VERDICT_FIELDS, VerdictRows, format_ascii_line, make_result_row
+from haloforge.judge.verdicts.rows import VERDICT_FIELDS, VerdictRows, make_result_row
 from haloforge.judge.verifiers import VERIFIERS, Verifier, verdict
 from haloforge.judge.verifiers.builds.rows import LANGUAGE_ROWS
 from haloforge.judge.verifiers.self_test import TEST_PROGRAMS, SelfTestResult, run_self_test
@@ -307,7 +308,7 @@ def test_a_row_in_the_middle_that_is_none_of_ours_is_named(place, text):
     with rows_of("out.jsonl") as rows:
         rows.append(make_result_row("a", VerifyResult(True, 1.0)))
     with open("out.jsonl", "a") as file:
-        file.write(text + format_ascii_line(make_result_row("b", VerifyResult(True, 1.0))))
+        file.write(text + format_json_line(make_result_row("b", VerifyResult(True, 1.0))))
     before = Path("out.jsonl").read_text()
     with pytest.raises(BadInput, match=r"line 2 was not written by this command"), rows_of("out.jsonl"):
         pass
@@ -548,7 +549,7 @@ def test_a_class_of_a_users_may_give_any_reward_and_note_anything():
         FakeUsersVerifier(reward=SimpleNamespace(item=lambda: 2.5), metadata={"seen": {1}, 2: 3}), Answer("x")
     )
     assert (result.success, result.reward, result.status) == (True, 2.5, PASSED)
-    row = json.loads(format_ascii_line(make_result_row("a", result)))
+    row = json.loads(format_json_line(make_result_row("a", result)))
     assert row["metadata"] == {"seen": "{1}", "2": 3}
     assert "metadata" not in make_result_row("a", VerifyResult(True, 1.0))
 

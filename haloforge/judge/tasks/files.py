@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from haloforge.core.errors import BadInput, MissingTool
-from haloforge.core.long_numbers import MAX_NUMBER_DIGITS, read_literal, read_number, to_json
+from haloforge.core.escapes import format_json, quote_text
+from haloforge.core.long_numbers import MAX_NUMBER_DIGITS, read_literal, read_number
 from haloforge.core.records import HALF_CHARACTER
 from haloforge.core.secrecy import hide_secrets
 from haloforge.core.texts import (
@@ -344,6 +345,6 @@ def _read_parquet(path: Path, what: str) -> Iterator[tuple[str, Any]]:
 
 def shorten(value: Any) -> str:
     """Format a value for a message: a string in quotation marks, anything else as one line of JSON, cut if long."""
-    text = hide_secrets((value if isinstance(value, str) else to_json(value, default=str))[:1000])
-    text = ascii(text if len(text) <= 60 else text[:57] + "...")
-    return text if isinstance(value, str) else text[1:-1]
+    text = hide_secrets((value if isinstance(value, str) else format_json(value, default=str))[:1000])
+    text = text if len(text) <= 60 else text[:57] + "..."
+    return quote_text(text) if isinstance(value, str) else text

@@ -16,8 +16,17 @@ from typing import Any
 
 from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput
-from haloforge.core.files import FileLock, LockHeld, RowFile, name_this_process, read_whole_lines, replace_file
-from haloforge.core.long_numbers import from_json, to_json
+from haloforge.core.escapes import format_json
+from haloforge.core.files import (
+    FileLock,
+    LockHeld,
+    RowFile,
+    format_json_line,
+    name_this_process,
+    read_whole_lines,
+    replace_file,
+)
+from haloforge.core.long_numbers import from_json
 from haloforge.core.records import INFRA_ERROR, VerifyResult
 from haloforge.core.sealing import seal_secrets
 from haloforge.judge.verifiers.base import make_json_values
@@ -34,11 +43,6 @@ def make_result_row(id: str, result: VerifyResult) -> dict[str, Any]:
     return row | ({"metadata": make_json_values(result.metadata)} if result.metadata else {})
 
 
-def format_ascii_line(row: Mapping[str, Any]) -> str:
-    """Format a row as ASCII JSON, so program output cannot control a terminal, nor invalid Unicode break the file."""
-    return to_json(row) + "\n"
-
-
 class VerdictRows(RowFile):
     """The output file of one command; use it with `with`."""
 
@@ -47,7 +51,7 @@ class VerdictRows(RowFile):
         Args:
             made_from: everything that determines the verdicts, as JSON: answers, verifier and its settings.
         """
-        super().__init__(path, format_ascii_line)
+        super().__init__(path)
         self.note = path.with_name(f"{path.name}.from.json")
         self.done: dict[str, dict[str, Any]] = {}
         """id → row of the answers that have a verdict already."""
@@ -77,7 +81,7 @@ class VerdictRows(RowFile):
             if has_rows:
                 self._check_same_inputs(self._lock.read())
             note = {"schema": 1, "written_by": name_this_process(), "made_from": self._made_from}
-            self._lock.write(json.dumps(note, indent=1) + "\n")
+            self._lock.write(format_json(note, indent=1) + "\n")
 
             if has_rows:
                 self._load_rows()
@@ -138,4 +142,4 @@ class VerdictRows(RowFile):
 
         if has_lost_verdicts:
             with replace_file(self.path) as file:
-                file.writelines(map(format_ascii_line, self.done.values()))
+                file.writelines(map(format_json_line, self.done.values()))

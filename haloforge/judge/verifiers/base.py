@@ -26,6 +26,7 @@ from typing import Any, Self
 from haloforge.core import records as r
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, SandboxFault
+from haloforge.core.escapes import CONTROL_CHARACTER
 from haloforge.core.former_names import accept_former_names
 from haloforge.core.long_numbers import from_json, to_json, write_literal
 from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
@@ -402,7 +403,7 @@ def make_printable(text: str | bytes, most: int = _MAX_OUTPUT_CHARACTERS) -> str
         text = text[: 8 * most].decode("utf-8", "replace")
     text = _TEMPORARY_FILE.sub("main.o", text)
     text = _TERMINAL_ESCAPES.sub("", _SANDBOX_FOLDER.sub("", text))
-    text = "".join(ch if ch.isprintable() or ch == "\n" else " " for ch in text).strip()
+    text = CONTROL_CHARACTER.sub(" ", text).replace("\t", " ").strip()
     return text if len(text) <= most else text[: most - 1] + "…"
 
 

@@ -20,6 +20,7 @@ from typing import Any, Literal, NamedTuple
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Case, Checker, Task, VerifyResult
 from haloforge.judge import sandbox
 from haloforge.judge.answers.assemble import SOURCE_FILES, Program
@@ -620,11 +621,11 @@ class ProgramVerifier(Verifier):
             return r.WRONG_ANSWER, f"rejected by the checker: {answer.message}"
 
         # The checker gave no reason, so show both outputs.
-        printed = make_printable(stdout, 60)
-        expected = make_printable(case.expected_stdout, 60)
+        printed = quote_text(make_printable(stdout, 60))
+        expected = quote_text(make_printable(case.expected_stdout, 60))
         details = "rejected by the checker, which gave no message; " if task.checker else ""
-        expected = f"the reference output is {expected!r}" if task.checker else f"expected {expected!r}"
-        return r.WRONG_ANSWER, f"{details}printed {printed!r}, {expected}"
+        expected = f"the reference output is {expected}" if task.checker else f"expected {expected}"
+        return r.WRONG_ANSWER, f"{details}printed {printed}, {expected}"
 
     def _run(self, test_sandbox: Sandbox, language: Language, stdin: bytes, trial: _Trial) -> tuple[str, str, bytes]:
         """Run the program once. Return its failure status ("" on success), details and stdout."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from haloforge.core import records as r
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Case, Task, VerifyResult
 from haloforge.judge.answers.assemble import Program, assemble_program
 from haloforge.judge.tasks import compare
@@ -97,4 +98,4 @@ def compare_output(case: Case, stdout: bytes, rule: compare.CompareRule) -> tupl
         return "", ""
     printed = make_printable(stdout, 60)
     expected = make_printable(case.expected_stdout, 60)
-    return r.WRONG_ANSWER, f"printed {printed!r}, expected {expected!r}"
+    return r.WRONG_ANSWER, f"printed {quote_text(printed)}, expected {quote_text(expected)}"

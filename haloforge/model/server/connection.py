@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 
 import httpx2
 
+from haloforge.core.escapes import CONTROL_CHARACTER
 from haloforge.core.secrecy import hide_secrets
 from haloforge.model.server.address import Address
 from haloforge.model.server.replies import CUT_OFF, UNPARSED
@@ -184,7 +185,7 @@ class Connection:
     def _fail(self, status: int, message: str, wait_s: float | None = None) -> RequestFailed:
         """Return a failure whose message is one short, printable line without secrets."""
         words = hide_secrets(message, known=[self._key or "", *self._address.credentials]).split()
-        printable = "".join(filter(str.isprintable, " ".join(words)))
+        printable = CONTROL_CHARACTER.sub("", " ".join(words))
         return RequestFailed(status, printable[:MAX_MESSAGE_CHARS], wait_s)
 
 

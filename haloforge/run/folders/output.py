@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import json
 import logging
 import os
 import tempfile
@@ -27,9 +26,11 @@ from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core import files, paths
 from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import format_json
 from haloforge.core.launch import suggest_upload
 from haloforge.core.ownership import refuse_foreign
 from haloforge.core.sealing import seal_secrets
+from haloforge.core.strict_yaml import format_yaml
 from haloforge.run.folders.layouts import LOCK_FILE, Layout, find_owner
 
 log = logging.getLogger("haloforge")
@@ -196,7 +197,7 @@ class OutputFolder:
         return backup
 
     def write_json(self, name: str, value: Any) -> None:
-        self.write_text(name, json.dumps(value, indent=1, ensure_ascii=False) + "\n")
+        self.write_text(name, format_json(value, indent=1) + "\n")
 
     def write_text(self, name: str, text: str) -> None:
         """Replace a file atomically. Raises RunStopped if it cannot be written."""
@@ -227,9 +228,7 @@ class OutputFolder:
         return rename_former_keys(stored)
 
     def write_config(self, config: dict[str, Any]) -> None:
-        self.write_text(
-            CONFIG_FILE, yaml.safe_dump(seal_secrets(config, keep=True), sort_keys=False, allow_unicode=True)
-        )
+        self.write_text(CONFIG_FILE, format_yaml(seal_secrets(config, keep=True)))
 
     def require_same(self, before: Mapping[str, Any] | None, now: Mapping[str, Any]) -> None:
         """Raises BadInput, with the differences, if the folder was started with another identity (`before`)."""

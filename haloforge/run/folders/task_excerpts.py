@@ -9,9 +9,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TypedDict
 
-from haloforge.core.files import replace_file, stop_on_write_error
+from haloforge.core.files import format_json_line, replace_file, stop_on_write_error
 from haloforge.core.records import Task
-from haloforge.judge.verdicts.rows import format_ascii_line
 
 EXCERPTS_FILE = "task_excerpts.jsonl"
 MAX_CASES = 20
@@ -40,7 +39,7 @@ def write_excerpts(folder: Path, trained: Mapping[str, Task], held_out: Mapping[
     """Write task_excerpts.jsonl. Raises RunStopped if that fails."""
     with stop_on_write_error(folder / EXCERPTS_FILE), replace_file(folder / EXCERPTS_FILE, sync=False) as file:
         for name, tasks in (*held_out.items(), (None, trained)):
-            file.writelines(format_ascii_line(_make_excerpt(task, name)) for task in tasks.values())
+            file.writelines(format_json_line(_make_excerpt(task, name)) for task in tasks.values())
 
 
 def _make_excerpt(task: Task, held_out: str | None) -> TaskExcerpt:

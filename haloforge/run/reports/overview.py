@@ -10,10 +10,10 @@ from contextlib import suppress
 from statistics import fmean
 
 from haloforge.config.deadline import Deadline
+from haloforge.core.escapes import escape_control_characters
 from haloforge.core.paths import is_in_job
 from haloforge.progress.listeners import FILE_EVERY_S, format_title
 from haloforge.progress.stages import ProgressListener, Stage
-from haloforge.progress.terminal import escape_control_characters
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import (
     Checkpoint,

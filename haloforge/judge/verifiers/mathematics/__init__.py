@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge import sandbox
 from haloforge.judge.answers.final_answer import find_final_answer, find_final_lines, read_whole_answer
@@ -73,8 +74,8 @@ class MathVerifier(Verifier):
             return VerifyResult(False, None, "the task has no expected answer to compare with", status=r.UNKNOWN)
         final, (is_right, cpu_s, remark) = self._compare(answer, task.solution.answers)
 
-        expected_text = " or ".join(repr(make_printable(expected, 80)) for expected in task.solution.answers[:3])
-        difference = f"the answer is {make_printable(final, 80)!r}; right is {expected_text}{remark}"
+        expected_text = " or ".join(quote_text(make_printable(expected, 80)) for expected in task.solution.answers[:3])
+        difference = f"the answer is {quote_text(make_printable(final, 80))}; right is {expected_text}{remark}"
         reply = answer.text if answer.as_it_stands else remove_thoughts(answer.text)
         return VerifyResult(
             success=is_right,

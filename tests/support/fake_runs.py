@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -79,6 +80,15 @@ def results(path):
     for file in path.glob("cycle_*_final/update_report.json"):
         found[str(file.relative_to(path))] = json.loads(file.read_text()) | TIMINGS
     return found
+
+
+class FakeClock:
+    """Replaces the clocks that deadlines read. Time passes only when a test adds to `now`."""
+
+    def __init__(self, monkeypatch):
+        self.now = 0.0
+        monkeypatch.setattr(time, "monotonic", lambda: self.now)
+        monkeypatch.setattr(time, "clock_gettime", lambda _: self.now)
 
 
 class Following(FakeGenerator):

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 
 from haloforge.config.deadline import Deadline
@@ -11,7 +9,7 @@ from haloforge.config.raft import EvaluationBlock
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Checkpoint, find_test_figures, make_split
-from tests.support.fake_runs import Following, make_small, play
+from tests.support.fake_runs import FakeClock, Following, make_small, play
 from tests.support.fakes import CutOff, prompt
 
 HOUR = 3600
@@ -22,9 +20,7 @@ def make_tasks(name, count):
     return {f"{name}{number}": prompt(f"{name}{number}") for number in range(count)}
 
 
-class Clock:
-    now = 0.0
-
+class Clock(FakeClock):
     def make_run(self, path, answer_s, hours=1, names_test=False, cut_off_after=None, raft=None, **evaluation):
         """Make a run that has drawn SIZE tasks for validation, and as many for the test."""
 
@@ -50,10 +46,7 @@ class Clock:
 
 @pytest.fixture
 def clock(monkeypatch):
-    clock = Clock()
-    monkeypatch.setattr(time, "monotonic", lambda: clock.now)
-    monkeypatch.setattr(time, "clock_gettime", lambda _: clock.now)
-    return clock
+    return Clock(monkeypatch)
 
 
 def list_answered(run):

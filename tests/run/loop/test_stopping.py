@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 
 import pytest
 
@@ -19,16 +18,14 @@ from haloforge.run.loop.final_model import RESUMING_CYCLES
 from haloforge.run.loop.training_tasks import shuffle_ids
 from haloforge.run.reports.report import format_details
 from haloforge.run.reports.status import read_status
-from tests.support.fake_runs import Following, make_small, play, read_ending, results
+from tests.support.fake_runs import FakeClock, Following, make_small, play, read_ending, results
 from tests.support.fakes import CutOff, prompt, read_adapter
 
 HOUR = 3600
 
 
-class Night:
+class Night(FakeClock):
     """Makes runs whose cycle takes 14 hours: 56 updates of 12 samples."""
-
-    now = 0.0
 
     def make(self, path, hours=None, held_out=3, overlaps=False, **raft):
         def answer(request, _):
@@ -45,10 +42,7 @@ class Night:
 
 @pytest.fixture
 def night(monkeypatch):
-    night = Night()
-    monkeypatch.setattr(time, "monotonic", lambda: night.now)
-    monkeypatch.setattr(time, "clock_gettime", lambda _: night.now)
-    return night
+    return Night(monkeypatch)
 
 
 @pytest.mark.parametrize("overlaps", [False, True])

@@ -45,12 +45,12 @@ class DemoFolder(ABC):
 
     @property
     def untrained(self) -> Path:
-        """The folder of the randomly initialised model, which a run's preflight checks use."""
+        """The folder of the randomly initialised model, which a run's preflight checks use until there is a base."""
         return self.folder / "random"
 
     @property
     def start(self) -> DemoStart:
-        return DemoStart(str(self.untrained), demo=self)
+        return DemoStart(str(self.base if self.is_built() else self.untrained), demo=self)
 
     def is_built(self) -> bool:
         return (self.base / "config.json").is_file()

@@ -25,6 +25,7 @@ from haloforge.demo.languages import PYTHON, PYTHON_FORGING, C
 from haloforge.jobs.preparation.raft import prepare_run
 from haloforge.judge.tasks.prompts import parse_prompt, read_prompts
 from haloforge.judge.verifiers import GCCVerifier, get_verifier, verdict
+from haloforge.model.rendering import load_tokenizer
 from haloforge.run.folders.run import RunFolder
 
 SMALL = Recipe(steps=100, batch_size=4)
@@ -288,6 +289,12 @@ def test_what_is_there_is_not_made_again_and_half_made_data_is_never_in_place(pr
     with pytest.raises(OSError, match="no space"):
         broken.write_data()
     assert not broken.folder.exists()
+
+
+def test_a_stored_base_needs_no_untrained_model_beside_it(tmp_path):
+    demo = LanguageDemo(tmp_path, SMALL).write_data()
+    demo.untrained.rename(demo.base)
+    assert len(load_tokenizer(demo.write_data().start.base_dir)) > 0
 
 
 @pytest.mark.long

@@ -44,11 +44,10 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     os.environ["HF_HUB_OFFLINE"] = "1"  # a test that needs the hub, or a stand-in for it, takes this away
     os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")  # as trainers have it: on busy cores they are many times slower
+    # A script's background jobs ignore Ctrl-C, and the commands that tests start would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     if hasattr(config, "workerinput"):
         os.environ["HALOFORGE_HOME"] = tempfile.mkdtemp(prefix="haloforge-tests-")
-        signal.signal(
-            signal.SIGINT, signal.default_int_handler
-        )  # a shell's background jobs ignore it, and so would runs
         config.add_cleanup(lambda: shutil.rmtree(os.environ["HALOFORGE_HOME"], ignore_errors=True))
 
 

@@ -268,8 +268,8 @@ class TrainingBlock(OptimizerBlock):
     keep_optimizer: bool = True
     """With on-policy updates: keeps the optimizer state from one cycle to the next."""
     average_steps: Count = recipe.AVERAGE_STEPS
-    """Weight averaging, with on-policy updates: a checkpoint is a running mean of the weights over about this many
-    steps, or fewer in a short run. 0: the last step's weights."""
+    """Weight averaging, with on-policy updates: a checkpoint is an exponential moving average of the weights over
+    about this many steps, or fewer in a short run. 0: the last step's weights."""
     min_steps: Positive = 8
     """Minimum optimizer steps per cycle, divided among its updates. It is reached by less gradient accumulation, then
     smaller batches, then more epochs."""

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 OPTIMIZER_FILE = "optimizer.pt"
 """The file in an update's folder from which the next update continues the optimizer."""
 AVERAGE_FOLDER = "average"
-"""The adapter in an update's folder that is the running mean of the recent steps."""
+"""The adapter in an update's folder that is the moving average of the recent steps."""
 TRAINING_STATE = (OPTIMIZER_FILE, AVERAGE_FOLDER)
 
 LogRow = dict[str, float]
@@ -140,7 +140,7 @@ class ModelTrainer:
         self.optimizer_state: dict[int, Any] | None = None
         """The optimizer's state after the latest update."""
         self._average: Weights | None = None
-        """The running mean of the weights over the recent steps."""
+        """The exponential moving average of the weights over the recent steps."""
 
         if settings.has_adapter:
             self.start_adapter(None)

@@ -58,7 +58,7 @@ class UpdatePlan:
     optimizer_warmup_steps: int = 0
     """The number of warm-up steps of a new optimizer. They may span several updates."""
     average_steps: int = 0
-    """A running mean of the weights over about this many steps is saved beside them. With 0 there is none."""
+    """An exponential moving average of the weights over about this many steps is saved beside them. 0: none."""
     always_tiles: bool = False
     """Whether small passes use the tiled loss too, so that a tiny model can test its kernels."""
     loss: Loss = field(default_factory=CrossEntropy)

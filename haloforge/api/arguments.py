@@ -26,6 +26,7 @@ from haloforge.core.long_numbers import to_json
 from haloforge.judge.languages.sql.engines import refuse_address
 from haloforge.judge.languages.sql.rows import is_sql_row
 from haloforge.judge.tasks.plain import convert_types, drop_table_nulls
+from haloforge.judge.tasks.sources import name_source
 from haloforge.judge.verifiers import Verifier
 from haloforge.judge.verifiers.pickled import (
     CLASS_NAME,
@@ -161,8 +162,10 @@ def name_model(model: str | os.PathLike[str]) -> str:
 
 
 def name_tasks(tasks: Tasks) -> str:
-    """Return the tasks' name for result files: the file's stem, or a digest of the rows."""
-    return Path(tasks).stem if isinstance(tasks, str | os.PathLike) else _name_rows(repr(_list_rows(tasks)))
+    """Return the tasks' name for result files: that of their source, or a digest of the rows."""
+    if isinstance(tasks, str | os.PathLike):
+        return name_source(os.fspath(tasks))
+    return _name_rows(repr(_list_rows(tasks)))
 
 
 def _name_rows(text: str) -> str:

@@ -63,12 +63,13 @@ def call_benchmark_job(
     from haloforge.data.grouping import name_groups
     from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks_for
     from haloforge.jobs.preparation.tools import use_environment_reward
+    from haloforge.judge.tasks.sources import name_source
 
     config = use_environment_reward(config)
     assert config.prompts is not None
     bad = make_bad_rows(config)
     tasks = read_tasks_for(config, config.prompts, bad=bad)
-    benchmark = Benchmark(config, Path(config.prompts).stem, tasks, file, samples, groups=name_groups(tasks))
+    benchmark = Benchmark(config, name_source(config.prompts), tasks, file, samples, groups=name_groups(tasks))
     benchmark = benchmark.without_bad_rows(bad)
     result = measure_model(benchmark, model, fresh, quiet, Server(url, fields=request) if url else None)
     show(*format_result(result, paths.format_path(file)))

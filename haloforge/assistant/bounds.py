@@ -9,20 +9,13 @@ from haloforge import config as schema
 from haloforge.config import RaftConfig, ResolvedConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.jobs.preparation.commits import SOURCE_KEYS
+from haloforge.judge.tasks.sources import list_source_files
 from haloforge.judge.verifiers import VERIFIERS
 
 MAX_TEXT_BYTES = 2**20
 """The size limit of code, of tests, and of a prompt."""
-INPUT_KEYS = (
-    "model.name",
-    "sft_checkpoint",
-    "prompts",
-    "evaluation.prompts",
-    "generation.few_shot",
-    "raft.control_of",
-    "raft.teacher_answers",
-    "replay.file",
-)
+INPUT_KEYS = ("model.name", "sft_checkpoint", "raft.control_of", *SOURCE_KEYS)
 """Settings that name input files or folders, which must be inside the working directory."""
 USER_KEYS = (
     "allow_weak",
@@ -91,7 +84,7 @@ def require_bounded_run(resolved: ResolvedConfig[RaftConfig], allow_weak: bool) 
         if key in INPUT_KEYS:
             names = value.values() if isinstance(value, dict) else [value]
             for name in names:
-                _require_input_inside(name)
+                _require_input_inside(name, key in SOURCE_KEYS)
 
         has_unsafe_value = key in ALLOWED_VALUES and value not in ALLOWED_VALUES[key]
         reaches_out = key in USER_KEYS or has_unsafe_value
@@ -109,15 +102,17 @@ def _is_shipped(resolved: ResolvedConfig[RaftConfig], key: str) -> bool:
     return {Path(source).parent for source in sources} == {schema.shipped_configs()}
 
 
-def _require_input_inside(name: str) -> None:
+def _require_input_inside(name: str, names_rows: bool) -> None:
     """Raise BadInput if the input resolves outside the working directory, also by way of HALOFORGE_HOME.
 
     A name that exists in neither place is allowed: it is a hub id, or the run will reject it.
     """
     in_working_directory = resolve_inside(name.removeprefix(paths.BUILTIN_PREFIX))
-    if in_working_directory.exists():
-        return
-
-    in_home = paths.home() / name
-    if in_home.exists():
-        resolve_inside(in_home)
+    for source in (in_working_directory, paths.home() / name):
+        files = [file for file in list_source_files(source) if file.exists()]
+        if source.exists() or files:
+            resolve_inside(source)
+            if names_rows:
+                for file in files:  # a shard may be a link
+                    resolve_inside(file)
+            return

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from haloforge.core import paths
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import RowFile
 from haloforge.core.records import Task
 from haloforge.data.likeness import normalise_text
 from haloforge.judge.tasks.prompts import name_function
+from haloforge.judge.tasks.sources import find_source
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.output import OutputFolder
 from haloforge.run.folders.run import parse_sample_row
@@ -71,7 +71,7 @@ def _read_sft_prompts(run: Path, config: dict[str, Any]) -> set[str]:
 
     includes_evaluation_data = bool(config.get("train_on_evaluation_data", True))
     try:
-        rows = read_sft_rows(paths.find_input(train_file, "training data"), evaluation_data=includes_evaluation_data)
+        rows = read_sft_rows(find_source(train_file, "training data"), evaluation_data=includes_evaluation_data)
         return {normalise_text(row.prompt) for row in rows if row.prompt}
     except HaloforgeError as e:
         log.warning("cannot tell which tasks %s was trained on: %s", run, e)

@@ -60,7 +60,9 @@ def run(
     context: typer.Context,
     model: AnyModel = None,
     url: Url = None,
-    prompts: Annotated[str | None, typer.Option("--tasks", "--prompts", help="file of tasks with tests")] = None,
+    prompts: Annotated[
+        str | None, typer.Option("--tasks", "--prompts", help="tasks with tests: file, folder, pattern or hub id")
+    ] = None,
     database: Database = None,
     tables: Tables = None,
     no_values: NoValues = False,
@@ -113,17 +115,21 @@ def run(
         from haloforge.data.grouping import name_groups
         from haloforge.data.questions import read_questions
         from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows, read_tasks, read_tasks_for
+        from haloforge.judge.tasks.sources import find_source, name_source
 
         bad_rows = make_bad_rows(settings)
         shown_database = choose_database(database, tables, no_values)
 
         def read(file: str, what: str, **options: Any) -> dict[str, Task]:
             if shown_database:
-                questions = read_questions(paths.find_input(file, what), shown_database, settings.allow_weak)
+                questions = read_questions(find_source(file, what), shown_database, settings.allow_weak)
                 return {task.id: task for task in questions}
             return read_tasks(file, what, **options)
 
-        all_tasks = read(task_file, "prompts") if shown_database else read_tasks_for(settings, task_file, bad=bad_rows)
+        if shown_database:
+            all_tasks = read(task_file, "prompts")
+        else:
+            all_tasks = read_tasks_for(settings, task_file, bad=bad_rows, limit=limit)
         tasks = dict(islice(all_tasks.items(), limit))
         others = read_tasks_for(settings, group_with, bad=make_bad_rows(settings)) if group_with else {}
         groups = name_groups(tasks, others.values())
@@ -136,7 +142,7 @@ def run(
 
         measure_and_print(
             settings,
-            Path(task_file).stem,
+            name_source(task_file),
             tasks,
             groups,
             models=model,

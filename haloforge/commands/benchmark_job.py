@@ -44,6 +44,7 @@ def measure_and_print(
     from haloforge.benchmark.results import format_result
     from haloforge.jobs.preparation.tasks import make_bad_rows
     from haloforge.judge.tasks.answers import UnusableRow, read_answers
+    from haloforge.judge.tasks.sources import find_source
 
     bad = bad or make_bad_rows(config)
     ks = parse_ks(k)
@@ -73,7 +74,7 @@ def measure_and_print(
         if answers == "reference":
             loaded_answers = collect_references(benchmark.tasks)
         else:
-            path = paths.find_input(answers, "answers")
+            path = find_source(answers, "answers")
             unusable: list[UnusableRow] = []
             loaded_answers = read_answers(path, benchmark.tasks.values(), unusable.append, config.verifier.untested)
             bad.settle({f"{path}, {row.place}": row.reason for row in unusable})

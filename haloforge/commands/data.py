@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer(no_args_is_help=True)
 
-Rows = Annotated[str, typer.Argument(help="file of prompts or SFT rows, or folder of tasks")]
+Rows = Annotated[str, typer.Argument(help="tasks or SFT rows: file, folder, pattern or hub id")]
 Seed = Annotated[int, typer.Option(min=0, help="random seed")]
 Url = Annotated[str | None, typer.Option(help="address of the service (its usual one)")]
 AtOnce = Annotated[int | None, typer.Option(min=1, help="concurrent requests (8; ollama 1)")]
@@ -122,22 +122,23 @@ def split(
     """Split a file into training and held-out rows. Rows on one problem or function stay together."""
     from haloforge.data.files import SPLIT_COMMAND, read_all_rows, write_selections
     from haloforge.data.splitting import LEFT_OUT, SURPLUS, is_mined, split_mined_rows, split_rows
+    from haloforge.judge.tasks.sources import find_base_folder, find_source, locate_outputs
 
     with exit_on_error(debug):
         if held_out + validation > 1:
             raise BadInput("--held-out and --validation are more than 1 together")
-        path = paths.find_input(file, "input")
+        path = find_source(file, "input")
         rows = read_all_rows(path)
 
         shares = {"train.jsonl": 1 - held_out - validation, "heldout.jsonl": held_out}
         if validation:
             shares["validation.jsonl"] = validation
         if all(map(is_mined, rows)):
-            parts = split_mined_rows(rows, path.parent, [*shares.values()], seed, functions)
+            parts = split_mined_rows(rows, find_base_folder(path), [*shares.values()], seed, functions)
         else:
-            parts = split_rows(rows, path.parent, [*shares.values()], seed)
+            parts = split_rows(rows, find_base_folder(path), [*shares.values()], seed)
 
-        folder = paths.resolve_output(output) if output else path.parent
+        folder = paths.resolve_output(output) if output else locate_outputs(file, path).parent
         selections = {
             folder / name: [row for row, part in zip(rows, parts, strict=True) if part == number]
             for number, name in enumerate(shares)
@@ -154,7 +155,7 @@ def split(
 
 @app.command()
 def decontaminate(
-    file: Annotated[str, typer.Argument(help="file of prompts or SFT rows to clean")],
+    file: Rows,
     against: Annotated[list[str], typer.Option(help="data set, or file, that must not leak into it; may be repeated")],
     output: Annotated[str | None, typer.Option(help="file for what is left (NAME.clean.jsonl)")] = None,
     words: Annotated[int, typer.Option(min=3, help="words in a row that count as an overlap")] = 10,
@@ -162,12 +163,14 @@ def decontaminate(
 ) -> None:
     """Remove rows that overlap with evaluation data, and say which and why."""
     from haloforge.data.files import find_leaking_rows, read_all_rows, write_selections
+    from haloforge.judge.tasks.sources import find_base_folder, find_source, locate_outputs
 
     with exit_on_error(debug):
-        path = paths.find_input(file, "input")
+        path = find_source(file, "input")
         rows = read_all_rows(path)
-        leaks = find_leaking_rows(rows, path.parent, against, words)
-        clean_file = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.clean.jsonl")
+        leaks = find_leaking_rows(rows, find_base_folder(path), against, words)
+        beside = locate_outputs(file, path)
+        clean_file = paths.resolve_output(output) if output else beside.with_name(f"{beside.stem}.clean.jsonl")
         dropped_file = clean_file.with_name(f"{clean_file.stem}.dropped.jsonl")
 
         selections = {clean_file: [row for index, row in enumerate(rows) if index not in leaks]}
@@ -187,9 +190,10 @@ def decontaminate(
 def stats(file: Rows, debug: Debug = False) -> None:
     """Count what a file has: languages, kinds of tests, lengths, repeated problems."""
     from haloforge.data.stats import describe_file
+    from haloforge.judge.tasks.sources import find_source
 
     with exit_on_error(debug):
-        show(*describe_file(paths.find_input(file, "input")))
+        show(*describe_file(find_source(file, "input")))
 
 
 @app.command()
@@ -214,15 +218,17 @@ def validate(
     from haloforge.judge.judge import Judge
     from haloforge.judge.tasks.bad_rows import BadRows
     from haloforge.judge.tasks.prompts import add_solution, read_prompts, write_prompts
+    from haloforge.judge.tasks.sources import find_source, locate_outputs
 
     with exit_on_error(debug):
-        path = paths.find_input(file, "prompts")
+        path = find_source(file, "prompts")
         bad_rows = BadRows(skip_bad)
         prompts = [*map(add_solution, read_prompts(path, bad=bad_rows))]
-        report = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.audit.jsonl")
+        beside = locate_outputs(file, path)
+        report = paths.resolve_output(output) if output else beside.with_name(f"{beside.stem}.audit.jsonl")
         if report.is_dir():
             raise BadInput(f"--output {output} is a folder; expected a file, such as findings.jsonl")
-        kept_tasks_file = report.with_name(f"{path.stem}.held.jsonl")
+        kept_tasks_file = report.with_name(f"{beside.stem}.held.jsonl")
         require_own_file(report, lambda file: has_rows_with(file, "id", "tried", "accepted"), [path])
         # The file of kept tasks looks like any task file of the user's. We only ever write it beside a report, so it
         # counts as ours if the report exists.
@@ -355,18 +361,20 @@ def answer(
     from haloforge.judge.judge import Judge
     from haloforge.judge.tasks.bad_rows import BadRows
     from haloforge.judge.tasks.prompts import read_prompts
+    from haloforge.judge.tasks.sources import find_source, locate_outputs
 
     with exit_on_error(debug, quiet):
         bad_rows = BadRows(skip_bad)
         judge = Judge()
-        path = paths.find_input(file, "prompts")
+        path = find_source(file, "prompts", limit)
+        beside = locate_outputs(file, path)
         left_out = Counter[str]()
 
         # Never ask the teacher about evaluation tasks. By default these are the files that `data split` wrote.
-        held_out_files = [paths.find_input(name, "held-out tasks") for name in held_out or ()]
+        held_out_files = [find_source(name, "held-out tasks") for name in held_out or ()]
         if not held_out_files:
             for name in ("heldout.jsonl", "validation.jsonl"):
-                held_out_files += path.parent.glob(name)
+                held_out_files += beside.parent.glob(name)
         held_out_tasks: list[Task] = []
         for task_file in held_out_files:
             held_out_tasks += read_prompts(task_file, "allow", bad=bad_rows)
@@ -379,7 +387,7 @@ def answer(
         deadline = parse_deadline(None, hours)
         budget = TokenBudget(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens, deadline=deadline)
         service = find_teacher(backend, model, url)
-        answers_file = paths.resolve_output(output) if output else path.with_name(f"{path.stem}.answers.jsonl")
+        answers_file = paths.resolve_output(output) if output else beside.with_name(f"{beside.stem}.answers.jsonl")
         teacher = Teacher(service, judge, answers_file, budget)
         asyncio.run(teacher.answer(tasks, at_once or service.at_once, quiet))
         show(f"{teacher.kept} new rows for sft train: {paths.format_path(answers_file)}", f"used: {budget}")

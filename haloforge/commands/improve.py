@@ -20,7 +20,9 @@ from haloforge.progress.terminal import exit_on_error, show
 
 
 def improve(
-    source: Annotated[str, typer.Argument(help="folder of a project with tests, or a file of tasks")] = ".",
+    source: Annotated[
+        str, typer.Argument(help="folder of a project with tests, or tasks: file, folder, pattern or hub id")
+    ] = ".",
     until: Until = None,
     hours: Hours = None,
     model: Annotated[str | None, typer.Option(help="folder or hub id (the largest that suits this machine)")] = None,
@@ -58,14 +60,19 @@ def improve(
             raise BadInput("say when it must be done: --until 07:00, or --hours 8")
         require_packages("ray", "torch", "vllm")
         from haloforge.data.mining.kinds import parse_kinds
+        from haloforge.improve.folder import ImproveFolder
         from haloforge.improve.pipeline import Pipeline
+        from haloforge.improve.tasks import is_project
         from haloforge.jobs.preparation.tasks import find_task_file
+        from haloforge.judge.tasks.sources import is_hub_name, name_source, pin_commit
 
-        path = find_task_file(source, "project or tasks").resolve()
+        local_path = None if is_hub_name(source) else find_task_file(source, "project or tasks").resolve()
+        has_project = local_path is not None and is_project(local_path)
         overrides = dict(map(schema.parse_setting, set_ or []))
         if model:
             overrides["model.name"] = model
-        folder = paths.resolve_output(output) if output else paths.home() / "improved" / path.stem
+        default_folder = paths.home() / "improved" / name_source(str(local_path or source))
+        folder = paths.resolve_output(output) if output else default_folder
 
         flags = [("--python", python), ("--test-command", test_command)]
         flags += [("--env", variable) for variable in env or ()]
@@ -74,21 +81,21 @@ def improve(
             if value:
                 mining_options += [flag, value]
 
-        if mining_options and not path.is_dir():
+        if mining_options and not has_project:
             raise BadInput(
                 f"{mining_options[0]} is for the tests of a project, and {source} is a file of tasks; leave it out"
             )
-        if kinds and not path.is_dir():
+        if kinds and not has_project:
             raise BadInput(f"--kinds is for a project, and {source} is a file of tasks; leave it out")
         chosen_kinds = parse_kinds(kinds) if kinds else ()
-        if database and path.is_dir():
+        if database and has_project:
             raise BadInput(f"--database is for a file of questions and queries, and {source} is a folder")
         if teacher and overrides.get("raft.references") is False:
             raise BadInput("a teacher's answers are trained on as references: leave out raft.references, or --teacher")
         teacher_options = _check_teacher(teacher, backend, url, price, max_cost, max_tokens)
 
         pipeline = Pipeline(
-            path,
+            local_path or pin_commit(source, ImproveFolder(folder).read_source_name()),
             folder,
             overrides,
             deadline,

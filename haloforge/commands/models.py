@@ -164,7 +164,7 @@ def validate(name: Name, version: Version = None) -> None:
 def train(
     name: Name,
     version: Version = None,
-    data: Annotated[str | None, typer.Option(help="JSONL file; a line has prompt and completion, or text")] = None,
+    data: Annotated[str | None, typer.Option(help="rows to train on: file, folder, pattern or hub id")] = None,
     output: Annotated[str | None, typer.Option(help=f"output folder ({SftConfig().output_dir})")] = None,
     set_: Set = None,
 ) -> None:

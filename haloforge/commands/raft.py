@@ -36,7 +36,7 @@ group = typer.Typer(no_args_is_help=True)
 Config = Annotated[str | None, typer.Option(help="YAML config file; flags override it")]
 Checkpoint = Annotated[str | None, typer.Option(help="model or adapter to start from (folder or hub id)")]
 Model = Annotated[str | None, typer.Option(help="folder or hub id of the base model")]
-Prompts = Annotated[str | None, typer.Option("--tasks", "--prompts", help="JSONL file with one prompt per line")]
+Prompts = Annotated[str | None, typer.Option("--tasks", "--prompts", help="tasks: file, folder, pattern or hub id")]
 Verifier = Annotated[
     str | None,
     typer.Option(
@@ -88,7 +88,7 @@ def train(
     config: Config = None,
     model: Model = None,
     checkpoint: Checkpoint = None,
-    tasks: Annotated[str | None, typer.Option(help="JSONL file with one prompt per line")] = None,
+    tasks: Annotated[str | None, typer.Option(help="tasks: file, folder, pattern or hub id")] = None,
     verifier: Verifier = None,
     tools: Tools = None,
     environment: Environment = None,

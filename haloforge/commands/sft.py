@@ -27,7 +27,7 @@ group = typer.Typer(no_args_is_help=True)
 @group.command()
 def train(
     config: Annotated[str | None, typer.Option(help="YAML config file; flags override it")] = None,
-    data: Annotated[str | None, typer.Option(help="JSONL file; a line has prompt and completion, or text")] = None,
+    data: Annotated[str | None, typer.Option(help="rows to train on: file, folder, pattern or hub id")] = None,
     model: Annotated[str | None, typer.Option(help="model or adapter folder to start from")] = None,
     output: Annotated[str | None, typer.Option(help=f"output folder ({DEFAULTS.output_dir})")] = None,
     epochs: Annotated[int | None, typer.Option(help=f"passes over the data ({DEFAULTS.training.epochs})")] = None,

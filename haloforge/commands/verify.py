@@ -70,7 +70,7 @@ def verify(
     output: Annotated[str | None, typer.Option(help="JSONL file for the verdicts (standard output)")] = None,
     verifier: Annotated[str, typer.Option(help="name from `haloforge verifiers list`, or file.py:name")] = "auto",
     prompts: Annotated[
-        str | None, typer.Option("--tasks", "--prompts", help="file with the tasks that the answers belong to")
+        str | None, typer.Option("--tasks", "--prompts", help="the answers' tasks: file, folder, pattern or hub id")
     ] = None,
     language: Annotated[str | None, typer.Option(help="language of the source file or standard input")] = None,
     args: Annotated[list[str] | None, typer.Option(help="set a verifier argument: run_after_compile=true")] = None,
@@ -91,8 +91,7 @@ def verify(
 
     A file of answers: if the output file exists already, the same command resumes it.
     """
-    from haloforge.commands.verify_job import TypedChecks, prepare_job
-    from haloforge.judge.tasks.files import is_row_file
+    from haloforge.commands.verify_job import TypedChecks, is_single_answer, prepare_job
 
     with exit_on_error(debug, quiet):
         settings = dict(schema.parse_setting(text, "--args", "cpu_s=2") for text in args or [])
@@ -101,7 +100,6 @@ def verify(
         if allow_weak:
             settings["allow_weak"] = True
 
-        is_single_answer = source is not None and not is_row_file(source)
         checks = TypedChecks(stdin or (), expect or (), tests)
         job = prepare_job(
             source,
@@ -115,7 +113,7 @@ def verify(
             checks=checks,
             cache=not no_cache,
         )
-        prints_one_verdict = is_single_answer and output is None
+        prints_one_verdict = source is not None and is_single_answer(source) and output is None
         stage = asyncio.run(run_job(job, output, no_cache, quiet, single=prints_one_verdict, as_json=as_json))
         raise typer.Exit(EXIT_DONE if stage.solved == stage.done else EXIT_FAILURES)
 

@@ -21,6 +21,7 @@ from haloforge.judge.tasks.answers import RowAnswer, UnusableRow, read_answers
 from haloforge.judge.tasks.bad_rows import BadRows, EarlyNotice
 from haloforge.judge.tasks.files import is_row_file, log_progress
 from haloforge.judge.tasks.prompts import read_prompts
+from haloforge.judge.tasks.sources import find_source, is_hub_name
 from haloforge.judge.tasks.typed import has_fences, make_answer, open_notebook, read_cases, read_tests
 from haloforge.judge.verifiers.base import format_reasons
 from haloforge.judge.verifiers.cache_keys import POOL_SETTINGS, serialise_deciding_fields
@@ -87,6 +88,13 @@ class VerifyJob:
         return {"answers": digest.hexdigest(), "verifier": self.kind, "args": json_settings}
 
 
+def is_single_answer(source: str) -> bool:
+    """Whether the argument of `verify` names one answer, and not rows of answers."""
+    suffix = Path(source).suffix.removeprefix(".").lower()
+    is_data_set = is_hub_name(source) and not parse_language(suffix)  # src/main.c is a misspelt path
+    return not (is_row_file(source) or is_data_set or Path(source).is_dir() or suffix == "arrow")
+
+
 def prepare_job(
     source: str | None,
     input: str | None,
@@ -108,7 +116,7 @@ def prepare_job(
     judge = Judge(kind, settings, cache)
     bad: list[UnusableRow] = []
     path = None
-    if source is not None and not is_row_file(source):
+    if source is not None and is_single_answer(source):
         if prompts:
             raise BadInput("--prompts works with --input only, because a source file names no task: leave it out")
         answers = [_read_source(source, language, checks)]
@@ -121,10 +129,10 @@ def prepare_job(
         if language:
             raise BadInput('--language works with a source file only; in a file of answers, give the rows a "language"')
 
-        path = paths.find_input(input or source or "", "input")
+        path = find_source(input or source or "", "input")
         unread = judge.keep_unread
         bad_rows = BadRows(skip_bad, SKIP_BAD_HINT)
-        tasks = read_prompts(paths.find_input(prompts, "prompts"), keep_unread=unread, bad=bad_rows) if prompts else ()
+        tasks = read_prompts(find_source(prompts, "prompts"), keep_unread=unread, bad=bad_rows) if prompts else ()
         answers = read_answers(path, tasks, bad.append, keep_unread=unread)
 
         if bad and not skip_bad:

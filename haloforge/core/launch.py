@@ -63,7 +63,7 @@ def suggest_upload(name: str) -> Iterator[None]:
         if not is_job_without_upload or Path(name).expanduser().is_absolute():
             raise
         command = Launch(".", launch.head, is_uploaded=True).format_job("python", *sys.orig_argv[1:])
-        raise BadInput(f"{missing}. To send your folder along with the job, type there:\n  {command}") from None
+        raise type(missing)(f"{missing}. To send your folder along with the job, type there:\n  {command}") from None
 
 
 def format_command(program: str, *arguments: str | Path) -> str:

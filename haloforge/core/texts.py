@@ -32,6 +32,7 @@ _ZSTD = b"\x28\xb5\x2f\xfd"
 _BINARY_FORMATS_BY_MAGIC = {
     b"PAR1": "a parquet file",
     b"PK\3\4": "a zip archive or a spreadsheet: unpack it, or save the sheet as CSV; questions in SQL need --database",
+    b"version https://git-lfs": "only a pointer of Git LFS: `git lfs pull` fetches the file itself",
     b"%PDF": "a PDF document",
     b"\x89PNG": "an image",
     b"\xff\xd8\xff": "an image",
@@ -61,7 +62,7 @@ def open_unpacked(path: Path, what: str) -> Iterator[io.BufferedReader]:
     """
     try:
         with path.open("rb") as file:
-            head = file.peek(8)[:8]
+            head = file.peek(32)
             for magic, description in _BINARY_FORMATS_BY_MAGIC.items():
                 if head.startswith(magic):
                     raise BadInput(f"the {what} file {path} is {description}")

@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import format_json_line, replace_file
 from haloforge.core.ownership import remember_written, require_own_file, was_written
@@ -15,20 +14,21 @@ from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
 from haloforge.judge.languages.sql.rows import is_sql_row, rebase_database
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.files import PlacedRow, Row, read_rows
-from haloforge.judge.tasks.folders import read_folder
+from haloforge.judge.tasks.files import PlacedRow, Row
+from haloforge.judge.tasks.folders import has_tasks, read_folder
 from haloforge.judge.tasks.image_files import parse_images, rebase_paths
 from haloforge.judge.tasks.places import rebase_project
 from haloforge.judge.tasks.prompts import add_solution, parse_prompt, parse_task
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
 from haloforge.judge.tasks.shapes.image_questions import gather_images
+from haloforge.judge.tasks.sources import find_base_folder, find_source, read_source_rows
 from haloforge.trainer.sft_rows import parse_sft_row
 
 SPLIT_COMMAND = "data split"
 
 
 def read_all_rows(path: Path) -> list[Row]:
-    """Return the rows of a file unchanged, or those of a folder of tasks. Raises BadInput if there are none."""
+    """Return the rows of a source unchanged. Raises BadInput if there are none."""
     rows = [row for _, row in _read_placed_rows(path)]
     if not rows:
         raise BadInput(f"{path} has no rows")
@@ -38,8 +38,8 @@ def read_all_rows(path: Path) -> list[Row]:
 
 def _read_placed_rows(path: Path) -> Iterator[PlacedRow]:
     """Yield (place, row). A published folder may have tasks of an unsupported kind, so these are only warned of."""
-    if not path.is_dir():
-        yield from read_rows(path, "input")
+    if not (path.is_dir() and has_tasks(path)):
+        yield from read_source_rows(path, "input")
         return
 
     unreadable: dict[str, str] = {}
@@ -60,7 +60,7 @@ def write_selections(selections: Mapping[Path, Sequence[Row]], command: str, inp
     Raises:
         BadInput: a file would replace an input, or rows that the command did not write. No file is written then.
     """
-    folder = inputs[0].parent
+    folder = find_base_folder(inputs[0])
 
     def is_ours(file: Path) -> bool:
         if was_written(file, command):
@@ -150,6 +150,7 @@ def read_measured_texts(names: Iterable[str]) -> Iterator[tuple[str, str]]:
         if name in SETS:
             yield from list_questions(name)
         else:
-            path = paths.find_input(name, "what it is compared with")
+            path = find_source(name, "what it is compared with")
+            folder = find_base_folder(path)
             for place, row in _read_placed_rows(path):
-                yield f"{path.name}, {place}", extract_question(row, path.parent)
+                yield f"{path.name}, {place}", extract_question(row, folder)

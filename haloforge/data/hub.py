@@ -1,4 +1,4 @@
-"""Fetches dataset files from the Hugging Face Hub, one by one as they are needed, into the Hub client's cache.
+"""Fetches the files of `data prepare`'s datasets from the Hugging Face Hub, one by one, into its client's cache.
 
 A dataset that is not on the Hub is downloaded once and checked against its digests. Each failure becomes one message
 that says what to do.
@@ -19,7 +19,7 @@ from pathlib import Path
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_write_error, write_shared_folder
-from haloforge.model.hub import HUB_TIMEOUT_S, HubUnreachable, translate_hub_errors
+from haloforge.core.hub import HUB_TIMEOUT_S, HubUnreachable, translate_hub_errors
 
 log = logging.getLogger("haloforge")
 

@@ -15,10 +15,11 @@ from haloforge.core.long_numbers import to_json
 from haloforge.core.records import Task
 from haloforge.data.prepare import tasks
 from haloforge.data.sets import SETS
-from haloforge.judge.tasks.files import is_data_file, read_rows
+from haloforge.judge.tasks.files import is_data_file
 from haloforge.judge.tasks.image_files import parse_images
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
 from haloforge.judge.tasks.shapes import find_set_format, translate_row
+from haloforge.judge.tasks.sources import find_base_folder, find_source, has_only_data, name_source, read_source_rows
 
 IMAGE_SETS = tuple(name for name, data in SETS.items() if data.has_images)
 
@@ -40,25 +41,26 @@ def load_image_tasks(
         return {task.id: task for task in islice(tasks(dataset, split, input), limit)}
     if split or input:
         raise BadInput(f"--split and --input are for public sets ({', '.join(IMAGE_SETS)}), and {dataset!r} is none")
-    file = find_own_file(dataset)
+    file = find_own_file(dataset, limit)
     _require_images(file)
     return {task.id: task for task in islice(read_prompts(file, "refuse"), limit)}
 
 
 def _require_images(file: Path) -> None:
     """Raise BadInput, naming the row, at the first row without a usable image."""
-    for place, row in read_rows(file, "prompts"):
+    folder = find_base_folder(file)
+    for place, row in read_source_rows(file, "prompts"):
         try:
-            if not parse_images(translate_row(row, find_set_format(row)), file.parent):
+            if not parse_images(translate_row(row, find_set_format(row)), folder):
                 raise BadInput('the row names no image; expected "image": the path of a file')
         except BadInput as e:
             raise BadInput(f"{file}, {place}: {e}") from e
 
 
-def find_own_file(name: str) -> Path:
-    """Return the named file, or the only file of rows in the named folder. Raises BadInput."""
+def find_own_file(name: str, limit: int | None = None) -> Path:
+    """Return the named source. In a folder with images, that is its only file of rows. Raises BadInput."""
     try:
-        path = paths.find_input(name, "data set")
+        path = find_source(name, "data set", limit)
     except BadInput as e:
         close_matches = difflib.get_close_matches(name.lower(), IMAGE_SETS, n=1, cutoff=0.6)
         if close_matches:
@@ -67,7 +69,7 @@ def find_own_file(name: str) -> Path:
             suggestion = f"the public sets with images are {', '.join(IMAGE_SETS)}"
         raise BadInput(f"{e}; {suggestion}") from e
 
-    if path.is_file():
+    if not path.is_dir() or has_only_data(path):
         return path
     files = [file for file in sorted(path.iterdir()) if file.is_file() and is_data_file(file.name)]
     if len(files) != 1:
@@ -81,7 +83,7 @@ def write_tasks(name: str, chosen: Iterable[Task]) -> Path:
     # Not `format_json_line`: a stored run knows this file by a digest of its text.
     text = "".join(to_json(format_prompt_row(task), ensure_ascii=False) + "\n" for task in chosen)
     digest = hashlib.sha256(text.encode("utf-8", "replace")).hexdigest()[:12]
-    file = paths.home() / "sets" / f"{Path(name).stem}-{digest}.jsonl"
+    file = paths.home() / "sets" / f"{name_source(name)}-{digest}.jsonl"
     if not file.is_file():
         file.parent.mkdir(parents=True, exist_ok=True)
         write_text(file, text)

@@ -24,10 +24,12 @@ from haloforge.data.hub import HubSource, fetch_file, fetch_files
 from haloforge.data.reasons import Reasons
 from haloforge.data.sets import SETS, DataSet
 from haloforge.judge.answers.extract import extract_code
+from haloforge.judge.tasks.data_sets import is_saved_set
 from haloforge.judge.tasks.files import Row, is_data_file, read_rows
 from haloforge.judge.tasks.image_files import rebase_paths
 from haloforge.judge.tasks.messages import format_messages, is_conversation, parse_turns
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, add_solution, format_prompt_row, parse_prompt
+from haloforge.judge.tasks.sources import find_source, list_source_files, read_source_rows
 
 log = logging.getLogger("haloforge")
 
@@ -284,15 +286,17 @@ def _read_rows(data: DataSet, split: str, input: str | None) -> Iterator[tuple[s
         return
 
     source = data.source(split)
-    files = _list_local_files(paths.find_input(input, "input"), source) if input else fetch_files(source)
+    files = _list_local_files(find_source(input, "input"), source) if input else fetch_files(source)
     for file in files:
-        for place, row in read_rows(file, "data set"):
+        for place, row in read_source_rows(file, "data set"):
             yield f"{file.name}, {place}", file, row
 
 
 def _list_local_files(path: Path, source: HubSource) -> Sequence[Path]:
-    """Return `path` if it is a file. Of a folder, return the files named as on the Hub, or else all files of rows."""
-    if path.is_file():
+    """Return what to read. Of a folder, that is the files named as on the Hub, or else all files of rows."""
+    if not path.is_dir():
+        return list_source_files(path)
+    if is_saved_set(path):
         return [path]
     names = [file.relative_to(path).as_posix() for file in path.rglob("*") if file.is_file()]
     chosen = source.in_order(names) or sorted(name for name in names if is_data_file(name))

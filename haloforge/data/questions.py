@@ -23,8 +23,9 @@ from haloforge.judge.languages.sql.text import mask
 from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks import sheets
 from haloforge.judge.tasks.fields import read_name
-from haloforge.judge.tasks.files import PlacedRow, Row, read_rows
+from haloforge.judge.tasks.files import PlacedRow, Row
 from haloforge.judge.tasks.prompts import parse_prompt
+from haloforge.judge.tasks.sources import read_source_rows
 from haloforge.judge.verifiers.base import format_reasons
 
 log = logging.getLogger("haloforge")
@@ -160,14 +161,14 @@ def _is_query(cell: object) -> bool:
 
 def _read_sheet(file: Path) -> list[PlacedRow]:
     """Read the rows by their headings. A column without one is called "column 2"."""
-    if file.suffix.lower() in sheets.WORKBOOK_SUFFIXES:
+    if file.is_file() and file.suffix.lower() in sheets.WORKBOOK_SUFFIXES:
         lines = _read_sheet_with_queries(file)
-    elif sheets.is_csv(file):
+    elif file.is_file() and sheets.is_csv(file):
         text = read_any_text(file, "questions")
         delimiter = sheets.detect_delimiter(text, file, _is_query)[0]
         lines = list(sheets.read_csv_lines(text, delimiter, file))
     else:
-        return list(read_rows(file, "questions"))
+        return list(read_source_rows(file, "questions"))
     if not lines:
         return []
 

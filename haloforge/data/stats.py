@@ -17,17 +17,19 @@ from haloforge.judge.profiles import get_profile
 from haloforge.judge.tasks.files import Row, log_progress
 from haloforge.judge.tasks.image_files import parse_images
 from haloforge.judge.tasks.prompts import add_solution, parse_prompt
+from haloforge.judge.tasks.sources import find_base_folder
 from haloforge.trainer.sft_rows import SftRow, parse_sft_row
 
 
 def describe_file(path: Path) -> Iterator[str]:
     rows = read_all_rows(path)
+    folder = find_base_folder(path)
     tasks: list[Task] = []
     answers: list[SftRow] = []
     errors: Counter[str] = Counter()
     for row in log_progress(rows, f"{path.name}: counted"):
         try:
-            parsed = _read_row(row, path.parent)
+            parsed = _read_row(row, folder)
             if isinstance(parsed, Task):
                 tasks.append(parsed)
             else:
@@ -46,7 +48,7 @@ def describe_file(path: Path) -> Iterator[str]:
         yield f"images: {images}"
 
     if not errors:
-        texts = [extract_question(row, path.parent) for row in log_progress(rows, f"{path.name}: compared")]
+        texts = [extract_question(row, folder) for row in log_progress(rows, f"{path.name}: compared")]
         if not images:
             yield f"characters of a question: {_format_range([*map(len, texts)])}"
         yield f"different problems: {len({*group_near_duplicates(texts)})}"

@@ -9,6 +9,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from haloforge.core.errors import HaloforgeError
+from haloforge.core.hub import HUB_TIMEOUT_S, translate_hub_errors
 from haloforge.model import hub
 
 log = logging.getLogger("haloforge")
@@ -26,7 +27,7 @@ def copy_licences(base: Path, out: Path) -> None:
 
     if name := hub.find_hub_id(base):
         try:
-            with hub.translate_hub_errors(name, "model", ""):
+            with translate_hub_errors(name, "model", ""):
                 _fetch_licences(name, base.name, out)
         except HaloforgeError:
             log.warning("the licence of %s could not be fetched: add it before you pass this model on", name)
@@ -36,7 +37,7 @@ def _fetch_licences(name: str, revision: str, out: Path) -> None:
     """Download the licence files outside the hub cache: a new file there would change the base model's fingerprint."""
     from huggingface_hub import HfApi, hf_hub_download
 
-    model_info = HfApi().model_info(name, revision=revision, timeout=hub.HUB_TIMEOUT_S)
+    model_info = HfApi().model_info(name, revision=revision, timeout=HUB_TIMEOUT_S)
     with TemporaryDirectory(prefix="haloforge-licence-") as scratch:
         files = (sibling.rfilename for sibling in model_info.siblings or ())
         for file in filter(_LICENCE_FILE.fullmatch, files):

@@ -72,7 +72,7 @@ def find_source(name: str, prompts: str | None, max_tasks: int, config: RaftConf
     """Resolve a run folder, a model or adapter folder, or a hub id to the model to export.
 
     Args:
-        prompts: a file of tasks to evaluate the export on. None: the run's held-out tasks.
+        prompts: the tasks to evaluate the export on. None: the run's held-out tasks.
         max_tasks: the maximum number of tasks to use.
         config: the prompt and verifier settings, if `name` is not a run folder.
 
@@ -87,7 +87,7 @@ def find_source(name: str, prompts: str | None, max_tasks: int, config: RaftConf
 
     start = resolve_start_point(find_model(name))
     config = inherit_prompt_format(config or RaftConfig(), start)
-    tasks = _take_first(read_tasks_for(config, prompts), max_tasks) if prompts else {}
+    tasks = _take_first(read_tasks_for(config, prompts, limit=max_tasks or 1), max_tasks) if prompts else {}
     config = fit_to_context(config, start.base_dir) if tasks else config
     return _decide_form(ExportSource(start, folder.name or "model", config, tasks, groups=name_groups(tasks)))
 
@@ -112,7 +112,7 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
     source = ExportSource(start, folder.name, config, run=run)
 
     if prompts:
-        tasks = _take_first(read_tasks_for(config, prompts), max_tasks)
+        tasks = _take_first(read_tasks_for(config, prompts, limit=max_tasks or 1), max_tasks)
         return replace(source, tasks=tasks, groups=name_groups(tasks))
     if not max_tasks:
         return source

@@ -24,7 +24,7 @@ from haloforge.data.files import SPLIT_COMMAND
 from haloforge.data.questions import ShownDatabase
 from haloforge.improve import defaults
 from haloforge.improve.planning import UNPLANNED, Plan
-from haloforge.judge.tasks.files import read_rows
+from haloforge.judge.tasks.sources import list_source_files, read_source_rows
 from haloforge.model.metadata import read_json_object
 from haloforge.model.project_form import set_form
 from haloforge.run.folders.run import VALIDATION_SET
@@ -117,6 +117,10 @@ class ImproveFolder:
             write_settings(self.settings, config)
         return config
 
+    def read_source_name(self) -> str | None:
+        """Return the project or the tasks that the folder was begun with, if any."""
+        return read_json_object(self.path / REQUEST_FILE).get("source")
+
     def _is_ours(self) -> bool:
         """Whether `create` made this folder, even if it was interrupted between writing request and settings."""
         request = self.path / REQUEST_FILE
@@ -174,6 +178,6 @@ def write_settings(file: Path, config: BaseModel) -> None:
 
 
 def count_rows(file: Path) -> int:
-    if not file.exists() or not file.stat().st_size:
+    if not any(part.exists() and part.stat().st_size for part in list_source_files(file)):
         return 0
-    return sum(1 for _ in read_rows(file, "tasks"))
+    return sum(1 for _ in read_source_rows(file, "tasks"))

@@ -40,6 +40,7 @@ from haloforge.improve.ordinary import OrdinaryEvaluator
 from haloforge.improve.tasks import TaskMaker
 from haloforge.improve.teacher import ask_teacher
 from haloforge.judge.tasks.prompts import add_solution, read_prompts
+from haloforge.judge.tasks.sources import fetch_if_on_hub
 from haloforge.model.checkpoint import find_model, resolve_start_point
 from haloforge.model.metadata import read_json_object
 from haloforge.page.serving import serve_page
@@ -68,7 +69,7 @@ class Pipeline:
     """One `haloforge improve`, new or resumed.
 
     Args:
-        source: a project's folder or a file of tasks.
+        source: a project's folder or a source of tasks. The hub's data sets are named by a text.
         overrides: the user's settings for `raft train`, by dotted key.
         mining: the user's options for `data mine`.
         teacher: the user's options for `data answer`.
@@ -78,7 +79,7 @@ class Pipeline:
 
     def __init__(
         self,
-        source: Path,
+        source: Path | str,
         folder: Path,
         overrides: Mapping[str, Any],
         deadline: Deadline,
@@ -103,7 +104,7 @@ class Pipeline:
         self._experiment = Experiment(folder, self._steps, self._folder.held_out, options, training=self._folder.train)
         self._ordinary = OrdinaryEvaluator(self._folder, self._experiment)
         self._task_maker = TaskMaker(
-            source=source,
+            source=fetch_if_on_hub(source),
             database=database,
             mining=mining,
             kinds=kinds,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
+from functools import cached_property
 from pathlib import Path
 
 from haloforge.benchmark.definition import find_samples_folder
@@ -28,6 +29,7 @@ from haloforge.jobs.preparation.start import find_start
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.languages.sql.databases import find_snapshot, store_database
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.judge.tasks.sources import has_only_data
 from haloforge.progress.terminal import show
 
 MINING_STEP = "make tasks"
@@ -43,10 +45,15 @@ MINING_SHARE = 0.15
 """Mining stops after this share of the whole time, with the tasks that it has."""
 
 
+def is_project(source: Path) -> bool:
+    """Whether tasks are to be mined from the source, rather than read from it."""
+    return source.is_dir() and not has_only_data(source)
+
+
 @dataclass(frozen=True)
 class TaskMaker:
     source: Path
-    """A project's folder or a file of tasks."""
+    """A project's folder, or a source of tasks."""
     database: ShownDatabase | None
     mining: Sequence[str]
     """The user's options for `data mine`."""
@@ -58,9 +65,13 @@ class TaskMaker:
     deadline: Deadline
     duration_s: float
 
+    @cached_property
+    def _is_project(self) -> bool:
+        return is_project(self.source)
+
     @property
     def _tasks(self) -> Path:
-        return self.folder.path / "tasks.jsonl" if self.database or self.source.is_dir() else self.source
+        return self.folder.path / "tasks.jsonl" if self.database or self._is_project else self.source
 
     def make_tasks(self) -> None:
         """Write the plan, and the tasks for training, validation and the report, unless that was done.
@@ -86,7 +97,7 @@ class TaskMaker:
     def _collect_and_plan(self) -> Plan:
         if self.database:
             write_sql_tasks(self.source, self.database, self._tasks, self.config.allow_weak)
-        elif self.source.is_dir():
+        elif self._is_project:
             self._mine_a_few(max(FIRST_TASKS, count_rows(self._tasks)))  # a lower limit would discard tasks
         count = count_rows(self._tasks)
         if count < FIRST_TASKS - 2:  # the split will refuse them
@@ -95,7 +106,7 @@ class TaskMaker:
         self._check_run()
         speed = self._measure_speed()
         planning.require_time(speed, count, *self._divide_time())
-        if self.source.is_dir():
+        if self._is_project:
             learnable = max(defaults.MIN_MINED_TASKS, planning.count_learnable_tasks(speed, self.duration_s))
             max_tasks, _ = defaults.choose_mining_size(self.duration_s)
             self._mine_for_a_while(max(count, min(learnable, max_tasks)))

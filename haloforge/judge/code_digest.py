@@ -18,6 +18,7 @@ VERIFIER_PARTS = (
     "judge/profiles.py",
     "core/records.py",
     "core/long_numbers.py",
+    "core/escapes.py",
 )
 """The parts of haloforge that decide a verdict."""
 _ROOT = Path(__file__).parents[1]

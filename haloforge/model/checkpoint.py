@@ -19,6 +19,7 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import make_folder
 from haloforge.core.fingerprints import fingerprint, fingerprint_by_sizes
+from haloforge.core.hub import is_hub_id
 from haloforge.model import hub
 from haloforge.model.metadata import (
     find_faulty_weights,
@@ -55,7 +56,7 @@ def find_model(name: str, revision: str | None = None) -> Path:
         if hub_id := hub.find_hub_id(Path(name)):
             revision = Path(name).name
             name = hub_id
-        if not hub.is_hub_id(name):
+        if not is_hub_id(name):
             raise
 
         cached = hub.find_cached_model(name, revision)
@@ -155,7 +156,7 @@ def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None 
     revision = config.get("revision")
     candidates = [Path(recorded_base), folder / recorded_base] if recorded_base else []
     base = next((path for path in candidates if is_model(path)), None)
-    is_from_hub = hub.is_hub_id(recorded_base) or hub.find_hub_id(Path(recorded_base))
+    is_from_hub = is_hub_id(recorded_base) or hub.find_hub_id(Path(recorded_base))
     if base is None and not model and is_from_hub:
         base = find_model(recorded_base, revision)
 

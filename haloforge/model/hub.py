@@ -1,44 +1,30 @@
-"""Fetches models from the Hugging Face hub into its client's cache, and translates the client's errors.
+"""Fetches models from the Hugging Face hub into its client's cache.
 
 The small files of a model come first: they are enough to check a run. Its weights follow when the run begins.
-Datasets are fetched by haloforge/data/hub.py.
 """
 
 from __future__ import annotations
 
-import errno
 import json
 import logging
 import re
 import shutil
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from pathlib import Path
 
 from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.hub import HUB_TIMEOUT_S, HubUnreachable, is_hub_id, translate_hub_errors
 
 log = logging.getLogger("haloforge")
 
-_ID = re.compile(r"[\w.-]+/[\w.-]+", re.ASCII)
 _IN_CACHE = re.compile(r"models--([\w.-]+?)--([\w.-]+)", re.ASCII)
 """Matches a model's folder in the hub's cache, `models--OWNER--NAME`."""
-HUB_TIMEOUT_S = 20.0
-"""After this many seconds the hub counts as unreachable. The client's other calls retry for half a minute."""
 _SMALL_FILE_ENDINGS = (".json", ".txt", ".model", ".jinja", ".py", ".tiktoken")
 """The extensions of the files that are needed besides the weights."""
 _TRAINING_RECORDS = re.compile(r".+_results\.json|trainer_state\.json")
 """Files about a model's own training, which nothing reads."""
 _PARALLEL_DOWNLOADS = 8
-
-
-class HubUnreachable(BadInput):
-    """The hub cannot be reached."""
-
-
-def is_hub_id(name: str) -> bool:
-    """Whether the text has the form of a hub id, OWNER/NAME."""
-    return _ID.fullmatch(name) is not None
 
 
 def find_hub_id(folder: Path) -> str | None:
@@ -186,51 +172,3 @@ def _select_weight_files(files: list[str], shards: Iterable[str] = ()) -> list[s
     if present_shards:
         return present_shards
     return [name for name in names if re.fullmatch(r"pytorch_model(-\d+-of-\d+)?\.bin", name)]
-
-
-@contextmanager
-def translate_hub_errors(name: str, kind: str, otherwise: str) -> Iterator[None]:
-    """Turn the errors of the hub's client into haloforge errors.
-
-    Args:
-        kind: "model" or "data set".
-        otherwise: advice on what to do without the hub, which is appended to the messages.
-    """
-    from huggingface_hub import constants
-    from huggingface_hub.errors import (
-        GatedRepoError,
-        HfHubHTTPError,
-        LocalEntryNotFoundError,
-        RepositoryNotFoundError,
-        RevisionNotFoundError,
-    )
-
-    page = f"{constants.ENDPOINT}/{'datasets/' if kind == 'data set' else ''}{name}"
-    no_network = HubUnreachable(f"the hub cannot be reached, and its cache here has no copy of {name}{otherwise}")
-    try:
-        yield
-    except GatedRepoError as e:
-        raise BadInput(f"{name} is open only to those who accept its terms: do so at {page}, then hf auth login") from e
-    except RepositoryNotFoundError as e:
-        raise BadInput(f"there is no {kind} at {page}, or it is private (hf auth login){otherwise}") from e
-    except RevisionNotFoundError as e:
-        raise BadInput(f"{name} no longer has the revision that is asked for{otherwise}") from e
-    except json.JSONDecodeError as e:
-        raise HubUnreachable(
-            f"what {constants.ENDPOINT} says of {name} cannot be read; a proxy may answer in its place{otherwise}"
-        ) from e
-    except OSError as e:
-        if e.errno == errno.ENOSPC:
-            raise RunStopped(
-                f"no room for the files of {name} in {constants.HF_HUB_CACHE}; make some and repeat"
-            ) from e
-        if "Consistency check" in str(e):
-            raise RunStopped(f"the download of {name} broke off; repeat the command to go on with it") from e
-        cause = e.__cause__ if isinstance(e, LocalEntryNotFoundError) else e
-        if isinstance(cause, HfHubHTTPError):
-            raise BadInput(f"the hub refuses {name}: {str(cause).splitlines()[0]}; try again later") from e
-        raise no_network from e
-    except Exception as e:
-        if type(e).__module__.split(".")[0] in ("httpx", "httpx2", "httpcore", "httpcore2"):
-            raise no_network from e
-        raise

@@ -15,8 +15,8 @@ from typing import Any
 import yaml
 
 from haloforge.core.errors import BadInput
+from haloforge.core.hub import is_hub_id
 from haloforge.core.texts import read_text
-from haloforge.model import hub
 from haloforge.model.architectures import SUPPORT, Support, name_architecture
 from haloforge.model.shape import PROJECTIONS, ModelShape, parse_model_shape
 
@@ -102,7 +102,7 @@ def find_known_model(name: str, version: str | None = None) -> KnownModel | None
     """
     families = read_families()
     family = families.get(name.lower())
-    if family is None and version is None and hub.is_hub_id(name):
+    if family is None and version is None and is_hub_id(name):
         for model in list_models():
             if model.id and model.id.lower() == name.lower():
                 return model

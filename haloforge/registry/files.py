@@ -11,6 +11,7 @@ from contextlib import redirect_stderr, suppress
 from pathlib import Path
 
 from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.hub import is_hub_id
 from haloforge.engine.vllm_internals import can_serve_adapters
 from haloforge.hardware.devices import GIB
 from haloforge.hardware.measuring import HardwareBudget, measure_hardware
@@ -165,7 +166,7 @@ def _check_layers(folder: str) -> Check:
 
 def find_model_folder(name: str, version: str | None = None) -> Path:
     """Return the local folder of a model given by family and version, hub id or path. Raises BadInput if absent."""
-    looks_like_path = "/" in name and not hub.is_hub_id(name)
+    looks_like_path = "/" in name and not is_hub_id(name)
     if version is None and (Path(name).expanduser().exists() or looks_like_path):
         return find_model(name)
 

@@ -6,12 +6,12 @@ import json
 from pathlib import Path
 from typing import Any
 
-from haloforge.core.paths import find_input
 from haloforge.core.records import Task
 from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.messages import format_messages
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
+from haloforge.judge.tasks.sources import find_source
 
 
 def load_rows(prompts: str | Path) -> list[Row]:
@@ -38,7 +38,7 @@ def read_tasks(prompts: str | Path) -> list[Task]:
     Raises:
         BadInput: the file is missing, a row is not a task, or rows lack tests without being marked as compile-only.
     """
-    tasks = read_prompts(find_input(str(prompts), "prompts"), "refuse")
+    tasks = read_prompts(find_source(str(prompts), "prompts"), "refuse")
     return SqlVerifier(allow_weak=True).drop_unusable(tasks, prompts)
 
 

@@ -19,7 +19,7 @@ from haloforge.core.records import NO_TOOL_USE, Form, ProjectForm, ToolCall, Too
 from haloforge.judge.answers.lexing import measure_statements, shift_code
 from haloforge.judge.languages.sql.rows import is_sql_row
 from haloforge.judge.tasks.fields import read_first_field
-from haloforge.judge.tasks.files import Row, read_rows
+from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.messages import (
     CONVERSATION_FIELDS,
     THOUGHT_FIELDS,
@@ -38,6 +38,7 @@ from haloforge.judge.tasks.prompts import (
     refuse_evaluation_data,
 )
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
+from haloforge.judge.tasks.sources import fetch_if_on_hub, find_base_folder, read_source_rows
 from haloforge.judge.tasks.tool_use import SCHEMA_FIELDS, parse_schemas
 from haloforge.trainer.row_quality import list_quality_labels
 from haloforge.trainer.sft_formats import (
@@ -146,7 +147,7 @@ class _Findings:
 
 
 def read_sft_rows(path: str | Path, train_on: TrainOn = "all", evaluation_data: bool = True) -> list[SftRow]:
-    """Read a file into one SftRow for each answer to train on.
+    """Read a file, or any other source of rows, into one SftRow for each answer to train on.
 
     Args:
         train_on: whether all answers of a conversation are trained on, or only the last.
@@ -155,16 +156,17 @@ def read_sft_rows(path: str | Path, train_on: TrainOn = "all", evaluation_data: 
     Raises:
         BadInput: the file is unreadable or empty, or a row has none of the known formats.
     """
-    path = Path(path)
+    path = fetch_if_on_hub(path)
+    folder = find_base_folder(path)
     rows: list[SftRow] = []
     findings = _Findings()
-    for place, row in read_rows(path, "training data"):
+    for place, row in read_source_rows(path, "training data"):
         findings.rows += 1
         if _is_marked_for_evaluation(row):
             findings.marked += 1
 
         try:
-            row = _add_sql_schema(row, path.parent)
+            row = _add_sql_schema(row, folder)
             set_format = find_set_format(row)
             if set_format and not evaluation_data and set_format.is_measured(row):
                 findings.left_out[f"a task that {set_format.name} measures with"] += 1

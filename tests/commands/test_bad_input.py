@@ -292,7 +292,7 @@ VERIFY: dict[str, tuple[list[str], list[str]]] = {
     "nothing to verify": ([], ["name what to verify", "--input", "standard input"]),
     "two things to verify": (["main.c", "--input", "answers.jsonl"], ["one thing only"]),
     "an input that is not there": (["--input", "nowhere.jsonl"], ["nowhere.jsonl", "not found", "looked at"]),
-    "an input that is a folder": (["--input", "empty"], ["cannot read", "empty", "directory"]),
+    "an input that is a folder": (["--input", "empty"], ["empty", "has no tasks", "shards in JSONL or Parquet"]),
     "an input without rows": (["--input", "none.jsonl"], ["none.jsonl", "no answers"]),
     "a line that is not JSON": (["--input", "torn.jsonl", "--prompts", "prompts.jsonl"], ["torn.jsonl", "line 1"]),
     "a row without an answer": (["--input", "answerless.jsonl"], ["line 2", "no answer", "code", "completion"]),

@@ -10,6 +10,7 @@ import pytest
 from huggingface_hub import constants
 from safetensors.numpy import save
 
+from haloforge.core.hub import HubUnreachable
 from haloforge.data import hub as data_hub
 from haloforge.model import hub as model_hub
 from haloforge.model.checkpoint import is_model, resolve_start_point
@@ -25,9 +26,9 @@ def test_a_bad_answer_is_one_message_with_the_way_around(fault, monkeypatch, tmp
             monkeypatch.setattr(constants, name, value)
         for module in (model_hub, data_hub) if fault == "silent" else ():
             monkeypatch.setattr(module, "HUB_TIMEOUT_S", 0.2)
-        with pytest.raises(model_hub.HubUnreachable, match=f"{words}.*hf download org/name"):
+        with pytest.raises(HubUnreachable, match=f"{words}.*hf download org/name"):
             model_hub.fetch_small_files("org/name")
-        with pytest.raises(model_hub.HubUnreachable, match=f"{words}.*--input FOLDER"):
+        with pytest.raises(HubUnreachable, match=f"{words}.*--input FOLDER"):
             list(data_hub.fetch_files(data_hub.HubSource("org/name", COMMIT, ("*.json",))))
 
 

@@ -16,6 +16,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
 from haloforge.core.records import ProjectForm, Task, TrainingExample
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
+from haloforge.jobs.preparation.commits import pin_data_sets
 from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks
 from haloforge.jobs.preparation.lengths import check_lengths, fit_answer_length
 from haloforge.jobs.preparation.memory import require_raft_memory
@@ -145,6 +146,7 @@ def check_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = No
     """Prepare a run and check that it fits this machine. The returned config has answer length and form resolved."""
     require_trackers(config)
     find_objective(config.raft)
+    config = pin_data_sets(config, bool(stored_identity))
     config = use_environment_reward(fit_answer_length(config))
     if not stored_identity:
         config = use_trained_prompt_format(config)

@@ -15,10 +15,10 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Task, Turn
 from haloforge.judge.answers.extract import find_fenced_blocks, parse_language
 from haloforge.judge.answers.turns import shows_thought
-from haloforge.judge.tasks.files import read_rows
 from haloforge.judge.tasks.messages import parse_turns, split_tool_turns
 from haloforge.judge.tasks.places import write_reference_answer
 from haloforge.judge.tasks.prompts import add_solution, split_reference
+from haloforge.judge.tasks.sources import find_source, read_source_rows
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.rendering import load_tokenizer, render_example, render_task
 from haloforge.model.tool_results import ResultEncoder
@@ -151,7 +151,7 @@ def _write_answer(task: Task, has_fence: bool) -> str:
 def _read_teacher_answers(name: str, tasks: Mapping[str, Task]) -> dict[str, tuple[str, tuple[Turn, ...]]]:
     """Return each task's answer, with the calls and results that lead to it."""
     answers = {}
-    for place, row in read_rows(paths.find_input(name, "raft.teacher_answers"), "raft.teacher_answers"):
+    for place, row in read_source_rows(find_source(name, "raft.teacher_answers"), "raft.teacher_answers"):
         if not (row.get("id") and row.get("messages")):
             raise BadInput(f"{name}, {place}: expected a row of `haloforge data answer`, with id and messages")
         id_ = str(row["id"])

@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from itertools import cycle, islice
 
 from haloforge.config import RaftConfig, SftConfig
-from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task, TrainingExample
 from haloforge.jobs.preparation.leaks import drop_leaked_rows
+from haloforge.judge.tasks.sources import find_source
 from haloforge.model.rendering import load_tokenizer
 from haloforge.trainer.sft import make_examples
 from haloforge.trainer.sft_rows import SftRow, read_sft_rows
@@ -56,5 +56,5 @@ def read_replay_examples(
 def _read_rows(config: RaftConfig | SftConfig) -> list[SftRow]:
     if not (config.replay.share and config.replay.file):
         return []
-    file = paths.find_input(config.replay.file, "replay.file")
+    file = find_source(config.replay.file, "replay.file")
     return read_sft_rows(file, evaluation_data=config.train_on_evaluation_data)

@@ -12,14 +12,15 @@ from haloforge import config as schema
 from haloforge.config import SftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.launch import suggest_upload
 from haloforge.demo.builtin import DEMO_LANGUAGES, ensure_practice
 from haloforge.hardware.packages import require_packages
+from haloforge.jobs.preparation.commits import pin_data_sets
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.replay import mix_in_replay
 from haloforge.jobs.preparation.start import require_method, warn_of_limits
 from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, digest_schemas
 from haloforge.judge.tasks.messages import format_messages
+from haloforge.judge.tasks.sources import find_source
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_context_length
 from haloforge.model.project_form import decide_form
@@ -76,8 +77,8 @@ def prepare_sft(config: SftConfig, stored_identity: Mapping[str, Any] | None = N
             f"{config.training.epochs}, method {config.method}"
         )
 
-    with suggest_upload(config.data.train_file):
-        file = paths.find_input(config.data.train_file, "training data")
+    config = pin_data_sets(config, bool(stored_identity))
+    file = find_source(str(config.data.train_file), "training data")
     rows = read_sft_rows(file, config.data.train_on, config.train_on_evaluation_data)
     start = find_sft_start(config.model.name or DEFAULT_MODEL)
     require_method(config, start)

@@ -13,7 +13,6 @@ from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
-from haloforge.core.launch import suggest_upload
 from haloforge.core.records import Task, ToolUse, Turn
 from haloforge.core.texts import read_text
 from haloforge.data.grouping import write_question
@@ -24,6 +23,7 @@ from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.split import add_test_set, draw_split
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, read_prompts, refuse_evaluation_data
+from haloforge.judge.tasks.sources import find_source
 from haloforge.judge.verifiers.registry import choose_unread
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Split
@@ -58,33 +58,39 @@ def read_tasks(
     demo: DemoFolder | None = None,
     keep_unread: KeepUnread = False,
     bad: BadRows | None = None,
+    limit: int | None = None,
 ) -> dict[str, Task]:
-    """Read the tasks of a file or a `builtin:` name, by id. Raises BadInput if it is missing or unreadable.
+    """Read the tasks of a source or a `builtin:` name, by id. Raises BadInput if it is missing or unreadable.
 
     Args:
         what: what messages call these tasks.
         untested: accept tasks without tests among others.
         demo: the folder with the demo's tasks. None: they are written if `name` refers to them.
         keep_unread: see `read_prompts`.
+        limit: see `find_source`.
     """
-    file = find_task_file(name, what, demo)
+    file = find_task_file(name, what, demo, limit)
     return {task.id: task for task in read_prompts(file, "allow" if untested else "refuse", keep_unread, bad)}
 
 
 def read_tasks_for(
-    config: RaftConfig, name: str, what: str = "prompts", demo: DemoFolder | None = None, bad: BadRows | None = None
+    config: RaftConfig,
+    name: str,
+    what: str = "prompts",
+    demo: DemoFolder | None = None,
+    bad: BadRows | None = None,
+    limit: int | None = None,
 ) -> dict[str, Task]:
     """Read tasks as the config's verifier needs them. The other arguments are those of `read_tasks`."""
     keep_unread = choose_unread(config.verifier.type, build_verifier_arguments(config))
-    return read_tasks(name, what, config.verifier.untested, demo, keep_unread, bad)
+    return read_tasks(name, what, config.verifier.untested, demo, keep_unread, bad, limit)
 
 
-def find_task_file(name: str, what: str, demo: DemoFolder | None = None) -> Path:
-    """Find a user's file or a built-in one. The arguments are those of `read_tasks`."""
+def find_task_file(name: str, what: str, demo: DemoFolder | None = None, limit: int | None = None) -> Path:
+    """Find a user's source of rows, or a built-in file. The arguments are those of `read_tasks`."""
     if name.startswith(paths.BUILTIN_PREFIX):
         return find_builtin_file(name, what, demo)
-    with suggest_upload(name):
-        return paths.find_input(name, what)
+    return find_source(name, what, limit)
 
 
 class Tasks(NamedTuple):
@@ -206,7 +212,7 @@ def _keep_initial_conversations(
 
 def read_few_shot(path: Path) -> tuple[Turn, ...]:
     """Read rows of questions and answers as earlier turns, or any other file as a text to put before the task."""
-    if path.suffix in (".jsonl", ".json", ".csv", ".parquet"):
+    if path.suffix in (".jsonl", ".json", ".csv", ".parquet", ".arrow") or not path.is_file():
         turns: list[Turn] = []
         for row in read_sft_rows(path):
             if row.prompt is None:

@@ -17,12 +17,13 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Task
 from haloforge.judge.profiles import get_profile
-from haloforge.judge.tasks.files import read_rows, shorten
+from haloforge.judge.tasks.files import shorten
 from haloforge.judge.tasks.messages import is_conversation, parse_turns
 from haloforge.judge.tasks.plain import make_plain_row
 from haloforge.judge.tasks.prompts import KeepUnread, fill_columns, parse_task
 from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
+from haloforge.judge.tasks.sources import fetch_if_on_hub, find_base_folder, read_source_rows
 from haloforge.judge.tasks.typed import has_fences
 
 _log = logging.getLogger(__name__)
@@ -83,7 +84,8 @@ def read_answers(
     Raises:
         BadInput: the file cannot be read. Without `on_bad`, also if a row is bad or repeats an earlier id.
     """
-    path = Path(path)
+    path = fetch_if_on_hub(path)
+    folder = find_base_folder(path)
     tasks = {task.id: task for task in known_tasks}
     answers: dict[str, RowAnswer] = {}
     places: dict[str, str] = {}
@@ -101,9 +103,9 @@ def read_answers(
         places[name] = place
         on_bad(UnusableRow(name, place, reason))
 
-    for place, row in read_rows(path, "input", report_bad_row if on_bad else None):
+    for place, row in read_source_rows(path, "input", report_bad_row if on_bad else None):
         try:
-            answer = replace(parse_answer(row, tasks, path.parent, keep_unread), place=place)
+            answer = replace(parse_answer(row, tasks, folder, keep_unread), place=place)
             empty_field = answer.task.origin.empty_field
             if empty_field and not untested:
                 raise BadInput(

@@ -65,21 +65,28 @@ def read_rows(path: Path, what: str, on_bad: OnBad | None = None) -> Iterator[Pl
         BadInput: the file cannot be read or is beyond the limits above; a row is no JSON object, if there is no
             `on_bad`.
     """
+    on_bad = on_bad or make_refusal(path)
+    return check_rows(_read_any_rows(path, what, on_bad), path, on_bad)
 
-    def report_bad_row(place: str, reason: str) -> None:
-        if on_bad is None:
-            raise BadInput(f"{path}, {place}: {reason}")
-        on_bad(place, reason)
 
-    for number, (place, row) in enumerate(
-        log_progress(_read_any_rows(path, what, report_bad_row), f"{path.name}: read"), start=1
-    ):
+def make_refusal(path: Path) -> OnBad:
+    """Return the `on_bad` that raises BadInput at the first bad row."""
+
+    def refuse(place: str, reason: str) -> None:
+        raise BadInput(f"{path}, {place}: {reason}")
+
+    return refuse
+
+
+def check_rows(rows: Iterable[tuple[str, Any]], path: Path, on_bad: OnBad) -> Iterator[PlacedRow]:
+    """Yield the values that are JSON objects within the limits above, and log the progress."""
+    for number, (place, row) in enumerate(log_progress(rows, f"{path.name}: read"), start=1):
         if number > MAX_ROWS:
             raise BadInput(f"{path} has more than {MAX_ROWS:,} rows; split the file")
         if not isinstance(row, dict):
-            report_bad_row(place, f"{shorten(row)} is not a JSON object")
+            on_bad(place, f"{shorten(row)} is not a JSON object")
         elif _is_too_deep(row):
-            report_bad_row(place, _TOO_DEEP_MESSAGE)
+            on_bad(place, _TOO_DEEP_MESSAGE)
         else:
             without_nan = {key: value for key, value in row.items() if value == value}  # pandas writes NaN for null
             yield place, without_nan | _keep_empty_answers(row, without_nan)
@@ -130,21 +137,26 @@ def _read_any_rows(path: Path, what: str, on_bad: OnBad) -> Iterator[tuple[str, 
         return
 
     with open_unpacked(path, what) as file:
-        head = file.peek(1 << 12)
-        is_table = sheets.is_csv(path)
-        first_character = head.lstrip(b"\xef\xbb\xbf \t\r\n")[:1]
-        # UTF-8 JSON Lines can be streamed. Everything else is decoded whole.
-        if not is_table and first_character != b"[" and detect_encoding(head) in ("utf-8", "utf-8-sig"):
-            yield from _read_json_lines(file, what, path, on_bad)
-            return
+        yield from read_text_rows(file, path, what, on_bad)
 
-        text = decode_text(file.read(), what, path)
-        if is_table:
-            yield from _read_table(text, path)
-        elif text.lstrip()[:1] == "[":
-            yield from _read_json_values(text, path, 0)
-        else:
-            yield from _read_json_lines(io.BufferedReader(io.BytesIO(text.encode())), what, path, on_bad)
+
+def read_text_rows(file: io.BufferedReader, path: Path, what: str, on_bad: OnBad) -> Iterator[tuple[str, Any]]:
+    """Yield (place, value) from an open, unpacked file of JSON or CSV. `path` only names it."""
+    head = file.peek(1 << 12)
+    is_table = sheets.is_csv(path)
+    first_character = head.lstrip(b"\xef\xbb\xbf \t\r\n")[:1]
+    # UTF-8 JSON Lines can be streamed. Everything else is decoded whole.
+    if not is_table and first_character != b"[" and detect_encoding(head) in ("utf-8", "utf-8-sig"):
+        yield from _read_json_lines(file, what, path, on_bad)
+        return
+
+    text = decode_text(file.read(), what, path)
+    if is_table:
+        yield from _read_table(text, path)
+    elif text.lstrip()[:1] == "[":
+        yield from _read_json_values(text, path, 0)
+    else:
+        yield from _read_json_lines(io.BufferedReader(io.BytesIO(text.encode())), what, path, on_bad)
 
 
 # ---- JSON ------------------------------------------------------------------------------------------------

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
@@ -18,13 +18,18 @@ _PREFERRED_LANGUAGES = ("cpp", "c", "python")
 
 
 def list_files(root: Path) -> list[Path]:
-    """List the files in and below the folder, except hidden ones. Numbers in names count by value: 2 before 10."""
+    """List the files in and below the folder, except hidden ones, in the order of `sort_paths`."""
     files = []
     for folder, subfolders, names in os.walk(root):
         subfolders[:] = [name for name in subfolders if not name.startswith((".", "__"))]
         files += [Path(folder, name) for name in names if not name.startswith(".")]
         if len(files) > MAX_FOLDER_FILES:
             raise BadInput(f"the folder {root} has more than {MAX_FOLDER_FILES:,} files; name a smaller one")
+    return sort_paths(files)
+
+
+def sort_paths(files: Iterable[Path]) -> list[Path]:
+    """Sort by name. Numbers in names count by value: 2 before 10."""
     return sorted(files, key=lambda path: re.sub(r"\d+", lambda number: number[0].zfill(20), str(path)))
 
 

@@ -25,7 +25,7 @@ def read_folder(root: Path, on_bad: OnBad) -> Iterator[PlacedRow]:
         raise BadInput(
             f"the folder {root} has no tasks. In it and below it, haloforge looked for Exercism's exercises "
             f"({exercism.EXERCISE_CONFIG}), problem packages ({kattis.PACKAGE_CONFIG} beside data/), and pairs of "
-            f"files such as 1.in and 1.out. Or {hint} (docs/reference/tasks.md)"
+            f"files such as 1.in and 1.out, and for shards in JSONL or Parquet. Or {hint} (docs/reference/tasks.md)"
         )
 
     for folder, read in sorted(readers.items()):
@@ -36,6 +36,10 @@ def read_folder(root: Path, on_bad: OnBad) -> Iterator[PlacedRow]:
             on_bad(place, str(e))
         except OSError as e:
             on_bad(place, f"cannot read {e.filename}: {e.strerror}")
+
+
+def has_tasks(root: Path) -> bool:
+    return bool(_find_tasks(root))
 
 
 def _find_tasks(root: Path) -> dict[Path, Callable[[], Row]]:

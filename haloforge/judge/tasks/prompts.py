@@ -23,8 +23,7 @@ from haloforge.judge.languages.sql import rows as sql_rows
 from haloforge.judge.profiles import PROFILES
 from haloforge.judge.tasks import checks, compare, fields, final_answers, image_files, places, shapes
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.files import Row, parse_structure, read_rows
-from haloforge.judge.tasks.folders import read_folder
+from haloforge.judge.tasks.files import Row, parse_structure
 from haloforge.judge.tasks.line_repairs import REPAIR_FIELDS, parse_repair
 from haloforge.judge.tasks.messages import (
     CONVERSATION_FIELDS,
@@ -37,6 +36,7 @@ from haloforge.judge.tasks.plain import convert_types, drop_table_nulls, make_pl
 from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows
 from haloforge.judge.tasks.shapes.common import add_starter
 from haloforge.judge.tasks.shapes.image_questions import name_images, read_question
+from haloforge.judge.tasks.sources import fetch_if_on_hub, find_base_folder, read_source_rows
 from haloforge.judge.tasks.templates import END_MARKS, unwrap_prompt
 from haloforge.judge.tasks.tool_use import parse_schemas
 from haloforge.judge.tasks.unread_tests import UnreadTests, find_own_name, refuse_blank_answer
@@ -64,7 +64,7 @@ def read_prompts(
     keep_unread: KeepUnread = False,
     bad: BadRows | None = None,
 ) -> list[Task]:
-    """Read the tasks of a file in order, or of a folder of tasks. Drop duplicates with a warning.
+    """Read the tasks of a file, or of any other source (sources.py), in order. Drop duplicates with a warning.
 
     A row without `id` gets a digest of what it holds, so the id does not depend on its place.
 
@@ -79,7 +79,8 @@ def read_prompts(
         BadInput: the file is missing or has no task, a row is no JSON object, a field has another type than
             it should, two different tasks have one id. The message has the file and the line.
     """
-    path = Path(path)
+    path = fetch_if_on_hub(path)
+    folder = find_base_folder(path)
     tasks: dict[str, Task] = {}
     first_places: dict[str, str] = {}
     digests: set[str] = set()
@@ -93,12 +94,11 @@ def read_prompts(
             raise BadInput(f"{path}, {place}: {reason}")
         bad_rows[f"{path}, {place}"] = reason
 
-    rows = read_folder(path, report_bad_row) if path.is_dir() else read_rows(path, "prompts", report_bad_row)
-    for place, row in rows:
+    for place, row in read_source_rows(path, "prompts", report_bad_row):
         if bad and bad.is_enough(bad_rows):
             break
         try:
-            task = parse_prompt(row, path.parent, keep_unread)
+            task = parse_prompt(row, folder, keep_unread)
         except BadInput as e:
             report_bad_row(place, str(e))
             continue

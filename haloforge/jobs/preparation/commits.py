@@ -1,0 +1,41 @@
+"""Pins the hub's data sets in a job's settings to their commits, so that the job resumes with the same rows."""
+
+from __future__ import annotations
+
+from typing import Any, TypeVar
+
+from haloforge import config as schema
+from haloforge.config import RaftConfig, SftConfig
+from haloforge.core import paths
+from haloforge.judge.tasks.sources import pin_commit
+from haloforge.run.folders.output import OutputFolder
+
+_Config = TypeVar("_Config", RaftConfig, SftConfig)
+
+SOURCE_KEYS = (
+    "prompts",
+    "evaluation.prompts",
+    "generation.few_shot",
+    "raft.teacher_answers",
+    "replay.file",
+    "data.train_file",
+)
+"""The settings of RAFT and SFT that name tasks or rows."""
+
+
+def pin_data_sets(config: _Config, is_resumed: bool) -> _Config:
+    """Return the settings with a commit in each hub name: the stored one if the job is resumed, or else today's."""
+    stored = OutputFolder(paths.resolve_output(config.output_dir)).read_config() if is_resumed else None
+    stored_values = schema.flatten(stored or {})
+    values = schema.flatten(config.model_dump(mode="json"))
+
+    pinned = {key: _pin(values[key], stored_values.get(key)) for key in SOURCE_KEYS if values.get(key)}
+    return config.with_values({key: value for key, value in pinned.items() if value != values[key]})
+
+
+def _pin(value: str | dict[str, str], stored: Any) -> str | dict[str, str]:
+    """Pin a name, or the names of several evaluation sets."""
+    if isinstance(value, str):
+        return pin_commit(value, stored if isinstance(stored, str) else None)
+    stored_sets = stored if isinstance(stored, dict) else {}
+    return {set_name: pin_commit(name, stored_sets.get(set_name)) for set_name, name in value.items()}

@@ -447,7 +447,7 @@ TABLE = [
     (["--data", "data.jsonl"], ["'Qwen/Qwen2.5-Coder-7B' not found", "hf download Qwen/Qwen2.5-Coder-7B"]),
     (["--model", "model"], ["data.train_file (--data) is missing"]),
     (["--model", "model", "--data", "nowhere.jsonl"], ["'nowhere.jsonl' not found", "looked at"]),
-    (["--model", "model", "--data", "model"], ["model, ", ".json, row 1: the row has"]),
+    (["--model", "model", "--data", "model"], ["model, tokenizer_config.json, line 1: the row has"]),
     (["--model", "model", "--data", "none.jsonl"], ["none.jsonl has no rows"]),
     (["--model", "model", "--data", "torn.jsonl"], ["torn.jsonl, line 2: not JSON"]),
     (["--model", "model", "--data", "number.jsonl"], ["number.jsonl, line 1: completion is 5; expected a text"]),

@@ -20,7 +20,7 @@ from benchmarks.machine import machine
 from haloforge import config as schema
 from haloforge.config import RaftConfig
 from haloforge.core.files import format_json_line
-from haloforge.jobs.preparation.tasks import choose_tasks
+from haloforge.jobs.preparation.tasks import choose_tasks, read_all_tasks
 from haloforge.judge.tasks.prompts import format_prompt_row
 
 WAYS = {
@@ -47,7 +47,8 @@ PLAIN_CYCLE = (
 
 
 def time_haloforge(options: argparse.Namespace, run: Path) -> float:
-    (_, prompts, _), _ = choose_tasks(schema.load(RaftConfig, schema.find_config(options.config)), {})
+    config = schema.load(RaftConfig, schema.find_config(options.config))
+    (_, prompts, _), _ = choose_tasks(config, {}, read_all_tasks(config, {}))
     spread = list(prompts.values())[:: max(1, len(prompts) // options.prompts)][: options.prompts]
     file = run.with_name("prompts.jsonl")
     file.write_text("".join(format_json_line(format_prompt_row(prompt)) for prompt in spread))

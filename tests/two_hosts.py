@@ -141,7 +141,7 @@ def cluster() -> Iterator[Cluster]:
 
 def write_inputs(folder: Path) -> None:
     folder.mkdir(parents=True)
-    rows = [{"prompt": text, "completion": PROGRAM.format(end=end)} for text in PHRASES for end in (";", "")]
+    rows = [{"prompt": text, "completion": PROGRAM.format(end=end)} for text in PHRASES[:-2] for end in (";", "")]
     (folder / "data.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
     lines = [json.dumps({"prompt": text, "language": "c", "tests": CASES}) + "\n" for text in PHRASES]
     (folder / "prompts.jsonl").write_text("".join(lines[:-2]))

@@ -36,7 +36,7 @@ from haloforge.judge.verifiers.pickled import (
     format_verifier_module,
 )
 from haloforge.judge.verifiers.registry import VERIFIERS, choose_unread
-from haloforge.run.folders.output import ConfigT, resolve_config
+from haloforge.run.folders.output import PYTHON_SOURCE, ConfigT, resolve_config
 
 Config = str | os.PathLike[str] | Mapping[str, Any] | RaftConfig | SftConfig | None
 Tasks = str | os.PathLike[str] | Iterable[Mapping[str, Any] | str]
@@ -44,7 +44,6 @@ VerifierLike = str | Mapping[str, Any] | Verifier | type[Verifier] | Callable[..
 ToolsLike = str | Sequence[str | Callable[..., Any]]
 EnvironmentLike = str | Callable[[], Any] | Mapping[str, Callable[[], Any]]
 
-SOURCE = "Python arguments"
 PATH_FIELDS = ("database", "image", "images")
 """The fields of a row that may name files. In a list of rows, they are relative to the working directory."""
 _Arguments = ParamSpec("_Arguments")
@@ -83,11 +82,11 @@ class Settings(Generic[ConfigT]):
     def resolve_alone(self) -> ConfigT:
         """Validate and return the settings, ignoring any that are stored in an existing output folder."""
         layers = [schema.read_layer(schema.find_config(self._file))] if self._file else []
-        return schema.resolve(self._kind, [*layers, ConfigLayer(SOURCE, self.values)]).config
+        return schema.resolve(self._kind, [*layers, ConfigLayer(PYTHON_SOURCE, self.values)]).config
 
     def resolve_with_folder(self, fresh: bool) -> ResolvedConfig[ConfigT]:
         """Validate and return the settings, taking an existing output folder into account unless `fresh` is set."""
-        return resolve_config(self._kind, self._file, self.values, fresh, SOURCE)
+        return resolve_config(self._kind, self._file, self.values, fresh, PYTHON_SOURCE)
 
     def add_tasks(self, key: str, tasks: Tasks | None, output: Path) -> None:
         """Set `key` to the tasks' file, writing the file first if `tasks` are rows.

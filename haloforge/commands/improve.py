@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Annotated
 
 import typer
@@ -61,6 +62,7 @@ def improve(
         require_packages("ray", "torch", "vllm")
         from haloforge.data.mining.kinds import parse_kinds
         from haloforge.improve.folder import ImproveFolder
+        from haloforge.improve.history import warn_of_new_tasks
         from haloforge.improve.pipeline import Pipeline
         from haloforge.improve.tasks import is_project
         from haloforge.jobs.preparation.tasks import find_task_file
@@ -105,6 +107,8 @@ def improve(
             kinds=chosen_kinds,
         )
         show("", pipeline.improve())
+        if local_path and not has_project:
+            warn_of_new_tasks(local_path, ImproveFolder(folder), sys.argv[1:])
 
 
 def _check_teacher(

@@ -162,7 +162,7 @@ def train(
         resolved = raft.resolve_config(config, settings, fresh)
         folder = paths.resolve_output(resolved.config.output_dir)
         if dry_run:
-            raft.dry_run(resolved, fresh)
+            raft.dry_run(resolved, fresh, deadline)
             return
 
         if ui:

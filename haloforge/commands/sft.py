@@ -61,6 +61,6 @@ def train(
         resolved = output_folder.resolve_config(SftConfig, config, settings, fresh)
         deadline = parse_deadline(None, hours)
         if dry_run:
-            sft.dry_run(resolved, fresh, checkpoint)
+            sft.dry_run(resolved, fresh, checkpoint, deadline)
         else:
             sft.run_job(resolved, fresh, quiet, deadline, checkpoint)

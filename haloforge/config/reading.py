@@ -60,6 +60,8 @@ class ResolvedConfig(Generic[ConfigT]):
 
     config: ConfigT
     sources: Mapping[str, str]
+    file: Path | None = None
+    """The config file that the command was given."""
 
 
 def find_config(path: str) -> Path:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Literal
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
@@ -33,13 +34,16 @@ class Launch:
         return f"RAY_AUTH_MODE=token {submit}" if os.environ.get("RAY_AUTH_MODE", "token") == "token" else submit
 
     def format_raft(self, *options: str | Path) -> str:
-        """Format the command that starts RAFT as this launch did. Paths among the options must be absolute."""
+        return self.format_training("raft", *options)
+
+    def format_training(self, kind: Literal["raft", "sft"], *options: str | Path) -> str:
+        """Format the command that starts a training as this launch did. Paths among the options must be absolute."""
         if self.head:
-            return self.format_job("python", "-m", "haloforge.raft", *map(str, options))
+            return self.format_job("python", "-m", f"haloforge.{kind}", *map(str, options))
         if Path(self.folder).is_dir() and not Path.cwd().samefile(self.folder):
-            command = shlex.join([sys.executable, "-m", "haloforge.raft", *map(str, options)])
+            command = shlex.join([sys.executable, "-m", f"haloforge.{kind}", *map(str, options)])
             return f"cd {shlex.quote(self.folder)} && {command}"
-        return format_command("haloforge", "raft", "train", *options)
+        return format_command("haloforge", kind, "train", *options)
 
 
 def read_launch() -> Launch:

@@ -8,16 +8,14 @@ from __future__ import annotations
 
 import hashlib
 import json
-import re
 from pathlib import Path
 from typing import Any
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_write_error, write_text
-from haloforge.core.secrecy import hide_secrets, map_values
+from haloforge.core.secrecy import SEAL, hide_secrets, map_values
 
-_SEAL = re.compile(r"\[hidden ([\da-f]{8})\]")
 DIGEST_ROUNDS = 100_000
 """The digest is slow, so that a seal is of little help in guessing a password."""
 
@@ -26,7 +24,7 @@ def seal_secrets(settings: Any, keep: bool = False) -> Any:
     """Replace each value that contains a secret by a seal. With `keep`, store the value for `unseal_secrets`."""
 
     def seal(value: Any, key: str) -> Any:
-        if _SEAL.fullmatch(str(value)) or hide_secrets(value, key) == value:
+        if SEAL.fullmatch(str(value)) or hide_secrets(value, key) == value:
             return value
         digest = hashlib.pbkdf2_hmac("sha256", json.dumps(value).encode(), b"haloforge", DIGEST_ROUNDS)[:4].hex()
         if keep and not _locate(digest).exists():
@@ -43,7 +41,7 @@ def unseal_secrets(settings: Any) -> Any:
     """Return the settings with their secrets. Raises BadInput for one that was not kept on this machine."""
 
     def unseal(value: Any, key: str) -> Any:
-        seal = _SEAL.fullmatch(value) if isinstance(value, str) else None
+        seal = SEAL.fullmatch(value) if isinstance(value, str) else None
         if seal:
             try:
                 return json.loads(_locate(seal[1]).read_bytes())

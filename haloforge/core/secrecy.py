@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 HIDDEN = "[hidden]"
+SEAL = re.compile(r"\[hidden ([\da-f]{8})\]")
+"""Matches what stands for a secret in stored settings and in printed commands (sealing.py)."""
 FREE_SETTINGS = ("hardware.env", "verifier.args", "verifier.stages")
 """Settings with arbitrary user content, in which no rule can be sure to find every secret."""
 MIN_KEY_LENGTH = 8
@@ -144,10 +146,11 @@ def _is_named_secret(value: str, path: str) -> bool:
 
 
 def _hide_assigned(match: re.Match[str]) -> str:
-    """Hide the value, unless it is an argument in a program: `connect(password=given)`."""
+    """Hide the value, unless it is a seal, or an argument in a program: `connect(password=given)`."""
     before = match.string[max(0, match.start() - 50) : match.start()]
     is_keyword_argument = match["head"].endswith("=") and _IN_A_CALL.search(before)
-    return match[0] if is_keyword_argument else match["head"] + HIDDEN
+    is_sealed = SEAL.fullmatch(match[0].removeprefix(match["head"]))
+    return match[0] if is_keyword_argument or is_sealed else match["head"] + HIDDEN
 
 
 def _build_secret_pattern(secret: str) -> str:

@@ -32,7 +32,7 @@ def group_tasks(tasks: Sequence[Task], keeps_templates_together: bool = False) -
     unmined = [index for index in range(len(tasks)) if index not in functions]
     equal = _collect((plain_questions[index], index) for index in unmined)
     similar = _collect(zip(group_problems([questions[index] for index in unmined]), unmined, strict=True))
-    same_reference = _collect((_flatten_reference(tasks[index]), index) for index in unmined)
+    same_reference = _collect((flatten_reference(tasks[index]), index) for index in unmined)
     same_name = _collect((_flatten_entry_point(tasks[index]), index) for index in unmined)
     same_number = _collect((_find_problem_number(tasks[index]), index) for index in unmined)
 
@@ -80,7 +80,7 @@ def join_turns(before: Iterable[Turn], last_message: str) -> str:
     return "\n".join([*earlier, last_message])
 
 
-def _flatten_reference(task: Task) -> str | None:
+def flatten_reference(task: Task) -> str | None:
     return " ".join((add_solution(task).reference or "").split()) or None
 
 

@@ -27,6 +27,8 @@ MIN_SIMILARITY = 0.6
 BANDS = 24
 ROWS = 4
 """BANDS bands of ROWS min-hashes find a pair at MIN_SIMILARITY in 97% of cases, and one with 0.8 nearly always."""
+SKETCH_ERROR = 0.1
+"""Two standard errors of a similarity that is estimated from BANDS × ROWS min-hashes."""
 _WORD = re.compile(r"\w+")
 _WORD_SIZE = 30
 """The size of one word, in units that make the fractions of a word below whole numbers."""
@@ -92,6 +94,22 @@ def group_near_duplicates(texts: Sequence[str]) -> list[int]:
         return jaccard_similarity(set(ngram_hashes[a]), set(ngram_hashes[b])) >= MIN_SIMILARITY
 
     return join_pairs(len(texts), _find_candidate_pairs(ngram_hashes), only_if=are_alike)
+
+
+def make_sketch(text: str) -> str:
+    """Return one byte of each min-hash, in hex. That is enough to recognise a near-duplicate without the text."""
+    return bytes((minimum >> 32) & 0xFF for minimum in _min_hashes(_hash_ngrams(text))).hex()
+
+
+def list_sketch_bands(sketch: str) -> list[str]:
+    """Return a sketch's bands. Near-duplicates nearly always share one."""
+    return [f"{start}:{sketch[start : start + 2 * ROWS]}" for start in range(0, len(sketch), 2 * ROWS)]
+
+
+def are_sketches_alike(a: str, b: str) -> bool:
+    """Whether the texts are near-duplicates. The share of equal min-hashes estimates their Jaccard similarity."""
+    equal = sum(ours == theirs for ours, theirs in zip(bytes.fromhex(a), bytes.fromhex(b), strict=True))
+    return equal / (BANDS * ROWS) >= MIN_SIMILARITY - SKETCH_ERROR
 
 
 def _hash_ngrams(text: str) -> Sequence[int]:

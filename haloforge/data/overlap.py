@@ -34,8 +34,13 @@ class Leak:
 
 def group_problems(texts: Sequence[str]) -> list[int]:
     """Return a group number for each text. Texts that are alike apart from their boilerplate share one."""
+    return group_near_duplicates(remove_boilerplate(texts))
+
+
+def remove_boilerplate(texts: Sequence[str]) -> list[str]:
+    """Return the texts without the lines and sentences that many of them have."""
     boilerplate = _find_boilerplate(texts)
-    return group_near_duplicates([_remove_sentences(text, boilerplate) for text in texts])
+    return [_remove_sentences(text, boilerplate) for text in texts]
 
 
 def _find_boilerplate(texts: Sequence[str]) -> set[str]:

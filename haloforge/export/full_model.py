@@ -8,6 +8,7 @@ from pathlib import Path
 
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.files import measure_free_disk
+from haloforge.data.history import copy_history
 from haloforge.export.chat_template import embed_prompt_settings
 from haloforge.export.source import ExportSource
 from haloforge.hardware.formats import BYTES_PER_WEIGHT
@@ -54,6 +55,7 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
                 log.info("%s: writing float32 instead, which vLLM keeps with `--dtype float32`", rounding_note)
                 return write_full_model(source, out, "float32")
             log.warning("%s; the adapter keeps all of it, and so does --format merged --dtype float32", rounding_note)
+        copy_history(Path(adapter), out)
     else:
         shutil.copytree(base, out, ignore=shutil.ignore_patterns(".*", "update_report.json"), dirs_exist_ok=True)
 

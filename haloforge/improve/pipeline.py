@@ -36,6 +36,7 @@ from haloforge.improve.folder import (
     write_settings,
 )
 from haloforge.improve.harm import Choice, RegressionCheck, has_gained, is_promising
+from haloforge.improve.history import record_test_tasks
 from haloforge.improve.ordinary import OrdinaryEvaluator
 from haloforge.improve.tasks import TaskMaker
 from haloforge.improve.teacher import ask_teacher
@@ -263,6 +264,7 @@ class Pipeline:
                 raise
             self._training_failed = True
             log.warning("%s; going on with the best model so far", e)
+        record_test_tasks(folder)
 
     def _choose_cycles(self) -> Sequence[str]:
         """Unless the user set `num_cycles`, train until the deadline, even if an earlier release stored a number."""

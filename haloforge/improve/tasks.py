@@ -22,8 +22,10 @@ from haloforge.data.questions import ShownDatabase, read_questions
 from haloforge.data.sets import offer_sets
 from haloforge.data.splitting import is_mined
 from haloforge.improve import defaults, ordinary, planning
-from haloforge.improve.folder import SPLIT_STEP, ImproveFolder, count_rows
+from haloforge.improve.folder import SPLIT_STEP, ImproveFolder, Measurement, count_rows
+from haloforge.improve.history import follow_history
 from haloforge.improve.planning import HELD_OUT_SHARE, VALIDATION_SHARE, Plan, Speed
+from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.jobs.preparation.raft import check_run
 from haloforge.jobs.preparation.start import find_start
 from haloforge.judge.answers.detect import languages_of
@@ -83,7 +85,13 @@ class TaskMaker:
         if not self.steps.is_done(SPLIT_STEP):
             self._split(self._collect_and_plan())
 
+        # Once something has been measured, the split stays as it is.
         folder = self.folder
+        has_measured = folder.run.exists() or find_samples_folder(folder.locate_result(Measurement.START)).exists()
+        history = None if has_measured else read_history(find_start(self.config))
+        if history:
+            follow_history(folder, history)
+
         n_train = count_rows(folder.train)
         n_held_out = count_rows(folder.held_out)
         has_empty_validation = folder.validation.exists() and not count_rows(folder.validation)

@@ -20,6 +20,7 @@ from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core import paths
 from haloforge.core.files import stop_on_disk_error
 from haloforge.core.launch import format_command, read_launch
+from haloforge.jobs.onward import list_set_keys, suggest_going_on
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
 from haloforge.progress.listeners import LOG_FILE, log_to_file
 from haloforge.progress.terminal import render, show
@@ -85,7 +86,7 @@ def run_job(
     from haloforge.run.loop.stopping import is_finished
 
     sheet = TimeSheet()
-    config, prepared, folder = _check_inputs(resolved, fresh)
+    config, prepared, folder = _check_inputs(resolved, fresh, deadline)
 
     async def attempt(watch: RunWatch) -> None:
         async with set_up_run(config, prepared, folder, sheet, quiet, deadline, pinned, watch) as run:
@@ -105,7 +106,8 @@ def run_job(
         exit_stack.callback(lambda: pinned.write(f"ended, see the last lines · {format_rates(folder)}"))
         log.info("run folder: %s", folder.path)
         log.info("live page: %s", format_command("haloforge", "ui", folder.path))
-        has_new_reward = _compare_identities(folder, config, prepared)
+        with suggest_going_on(resolved, folder, deadline):
+            has_new_reward = _compare_identities(folder, config, prepared)
 
         curriculum = prepared.make_curriculum(config, folder)
         num_cycles = curriculum.count_cycles(deadline)
@@ -128,14 +130,15 @@ def _show_result(folder: RunFolder, control_of: Path | None) -> None:
     show(*format_ending(folder, read_launch(), "stopped" if folder.is_unfinished else "finished"))
 
 
-def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False) -> None:
+def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False, deadline: Deadline | None = None) -> None:
     """Check everything but the cluster, and print the inputs, the settings that are not defaults, and a prompt."""
     from haloforge.run.loop.changed_reward import CHANGE_NOTICE
 
-    config, prepared, folder = _check_inputs(resolved, fresh)
+    config, prepared, folder = _check_inputs(resolved, fresh, deadline)
     folder.require_place()
-    if not fresh and prepared.start.has_weights and _compare_identities(folder, config, prepared):
-        log.warning("in the real run: %s", CHANGE_NOTICE)
+    with suggest_going_on(resolved, folder, deadline):
+        if not fresh and prepared.start.has_weights and _compare_identities(folder, config, prepared):
+            log.warning("in the real run: %s", CHANGE_NOTICE)
 
     cycles_done = sum(1 for entry in folder.statistics["cycles"] if entry["cycle"] and entry.get("complete"))
     cycles = config.raft.num_cycles or f"{config.cycles_without_deadline}, or until a deadline"
@@ -196,7 +199,9 @@ def _describe_schedule(config: RaftConfig, prepared: PreparedRun, folder: RunFol
     return prepared.make_curriculum(config, folder).describe_schedule(bool(prepared.start.adapter_dir))
 
 
-def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[RaftConfig, PreparedRun, RunFolder]:
+def _check_inputs(
+    resolved: ResolvedConfig[RaftConfig], fresh: bool, deadline: Deadline | None = None
+) -> tuple[RaftConfig, PreparedRun, RunFolder]:
     """Read and check the inputs, and warn of what may surprise, without writing anything."""
     from haloforge.jobs.preparation.own_verifier import warn_of_trl_form
     from haloforge.jobs.preparation.raft import check_run
@@ -207,7 +212,9 @@ def _check_inputs(resolved: ResolvedConfig[RaftConfig], fresh: bool) -> tuple[Ra
     if not fresh:
         folder.load()
 
-    config, prepared = check_run(resolved.config, folder.statistics["run"].get("identity"))
+    with suggest_going_on(resolved, folder, deadline):
+        config, prepared = check_run(resolved.config, folder.statistics["run"].get("identity"))
+    prepared = replace(prepared, set_keys=list_set_keys(resolved, folder))
     if fresh:
         folder.require_inputs_stay([*output_folder.list_named_paths(config), *prepared.start.folders])
 

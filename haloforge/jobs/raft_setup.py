@@ -151,9 +151,8 @@ def _record_identity(
     folder: RunFolder, identity: dict[str, Any], config: RaftConfig, prepared: PreparedRun, nodes: dict[str, Any]
 ) -> None:
     """Store the run's identity and settings. Call it after the actors start, so that no refused setting is stored."""
-    folder.statistics["run"] |= {"name": folder.path.name, "split": prepared.split}
-    if prepared.left_out:
-        folder.statistics["run"]["left_out"] = prepared.left_out
+    prepared.record_tasks(folder)
+    folder.statistics["run"] |= {"name": folder.path.name, "set_keys": prepared.set_keys}
     folder.write_config(config.dump_for_folder())
     folder.write_json("versions.json", {**collect_versions(), "nodes": nodes})
     prepared.make_curriculum(config, folder).store_schedule()

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from haloforge import config as schema
 from haloforge.config import ResolvedConfig, SftConfig
@@ -20,9 +20,12 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_disk_error
 from haloforge.core.launch import format_command, read_launch
+from haloforge.data.history import HISTORY_FILE
 from haloforge.hardware import devices, formats
 from haloforge.hardware.formats import Device
 from haloforge.hardware.sft_sizing import require_trainer_memory
+from haloforge.jobs.onward import list_set_keys, suggest_going_on
+from haloforge.jobs.preparation.ancestors import name_trained_start
 from haloforge.jobs.preparation.memory import require_sft_memory
 from haloforge.jobs.preparation.sft import PreparedSft, prepare_sft
 from haloforge.jobs.ray_session import start_job
@@ -34,12 +37,13 @@ from haloforge.progress.terminal import show
 from haloforge.run.folders.output import METRICS_KEYS, list_named_paths
 from haloforge.run.folders.sft import LOG_FILE, SftFolder
 from haloforge.run.reports.model_card import make_portable, mark_as_cut_short
+from haloforge.run.reports.report import describe_start
 from haloforge.run.reports.tracking import start_trackers
 from haloforge.run.versions import collect_versions
 from haloforge.trainer.checkpoints import require_complete
 from haloforge.trainer.plan import plan_steps
 from haloforge.trainer.settings import build_sft_update
-from haloforge.trainer.sft import build_sft_job, split_rows
+from haloforge.trainer.sft import build_sft_job
 from haloforge.trainer.targets import resolve_targets
 
 if TYPE_CHECKING:
@@ -75,25 +79,30 @@ def run_job(
         fresh: move an earlier training in the folder aside.
         checkpoint: the one to resume from. None: the newest complete one, if there is any.
     """
-    config, prepared, folder = _check_inputs(resolved.config, fresh, checkpoint)
+    config, prepared, folder = _check_inputs(resolved, fresh, checkpoint, deadline)
     warn_of_idle_settings(config, (deadline is None, "training.deadline_decay", "without --hours"))
     prepared.start.fetch_weights()
 
     with folder.hold(fresh), stop_on_disk_error(folder.path), log_to_file(folder.path / LOG_FILE):
         log.info("output folder: %s", folder.path)
-        _require_same_training(folder, config, prepared)
+        with suggest_going_on(resolved, folder, deadline):
+            _require_same_training(folder, config, prepared)
         if checkpoint is not None:
             require_complete(checkpoint)
         if folder.complete:
             log.info("%s is complete: nothing is left to train (--fresh starts again)", folder.path)
         else:
-            attempt = partial(_train_on_ray, config, prepared, folder, iter([checkpoint]), quiet, deadline)
+            set_keys = list_set_keys(resolved, folder)
+            attempt = partial(_train_on_ray, config, prepared, folder, set_keys, iter([checkpoint]), quiet, deadline)
             run_with_restarts(attempt, folder.path)
     _show_result(folder)
     return folder
 
 
-def _check_inputs(config: SftConfig, fresh: bool, checkpoint: Path | None) -> tuple[SftConfig, PreparedSft, SftFolder]:
+def _check_inputs(
+    resolved: ResolvedConfig[SftConfig], fresh: bool, checkpoint: Path | None, deadline: Deadline | None
+) -> tuple[SftConfig, PreparedSft, SftFolder]:
+    config = resolved.config
     folder = SftFolder(paths.resolve_output(config.output_dir))
     if checkpoint is not None and checkpoint.resolve().parent != folder.path.resolve():
         raise BadInput(
@@ -104,7 +113,9 @@ def _check_inputs(config: SftConfig, fresh: bool, checkpoint: Path | None) -> tu
     if not fresh:
         folder.load()
 
-    prepared = prepare_sft(config, folder.statistics["run"].get("identity"))
+    stored = folder.statistics["run"]
+    with suggest_going_on(resolved, folder, deadline):
+        prepared = prepare_sft(config, stored.get("identity"), stored.get("split"))
     config = prepared.config
     if fresh:
         folder.require_inputs_stay([*list_named_paths(config), *prepared.start.folders])
@@ -131,6 +142,7 @@ async def _train_on_ray(
     config: SftConfig,
     prepared: PreparedSft,
     folder: SftFolder,
+    set_keys: list[str],
     requested_checkpoint: Iterator[Path | None],
     quiet: bool,
     deadline: Deadline | None,
@@ -154,7 +166,7 @@ async def _train_on_ray(
         gpu = get_node_gpus(placement.node)[0] if placement.gpus else None
         require_trainer_memory(config, prepared.start.base_dir, gpu, ram)
 
-        folder.begin(prepared.identity(config), config.model_dump(mode="json"), collect_versions())
+        _begin(folder, config, prepared, set_keys)
         dtype = "bfloat16" if config.hardware.bf16 else "float32"
         resources = "1 GPU" if placement.gpus else f"{placement.threads} CPUs"
         per_rank = f" for each of {ranks} ranks" if ranks > 1 else ""
@@ -179,7 +191,8 @@ async def _train_on_ray(
 
         start = await ensure_trained(prepared.start, cluster, replace(placement, ranks=1), progress)
         seconds_left = deadline.seconds_left if deadline else None
-        job = build_sft_job(config, start, prepared.rows, placement.threads, seconds_left)
+        train_rows, eval_rows = prepared.parts
+        job = replace(build_sft_job(config, start, train_rows, placement.threads, seconds_left), eval_rows=eval_rows)
         with progress.during(Stage("train", unit="steps")) as stage:
             report = await train_in_actor(
                 cluster,
@@ -209,12 +222,24 @@ async def _train_on_ray(
         )
     if config.data.validation_split and not report.eval_rows:
         log.warning(
-            "data.validation_split %g of these prompts is less than one prompt: there is no eval_loss and no early "
-            "stopping, and the last weights are the final model",
+            "data.validation_split %g of %s is less than one prompt: there is no eval_loss and no early stopping, and "
+            "the last weights are the final model",
             config.data.validation_split,
+            "these prompts" if prepared.split is None else "the prompts that are new to the model",
         )
     for notice in (*report.notices, *report.update.notices):
         log.info("%s", notice)
+
+
+def _begin(folder: SftFolder, config: SftConfig, prepared: PreparedSft, set_keys: list[str]) -> None:
+    run: dict[str, Any] = {"identity": prepared.identity(config), "set_keys": set_keys}
+    run |= name_trained_start(prepared.start, prepared.history)
+    if prepared.split is not None:
+        run["split"] = prepared.split
+
+    has_history = "identity" in folder.statistics["run"] and (folder.path / HISTORY_FILE).exists()
+    history = None if has_history else prepared.extend_history()
+    folder.begin(run, config.model_dump(mode="json"), collect_versions(), history)
 
 
 def place_training(cluster: Cluster, config: SftConfig) -> TrainingPlacement:
@@ -237,12 +262,18 @@ def apply_device_format(config: SftConfig, device: Device) -> SftConfig:
     return config.with_values({"hardware.bf16": bf16})
 
 
-def dry_run(resolved: ResolvedConfig[SftConfig], fresh: bool = False, checkpoint: Path | None = None) -> None:
+def dry_run(
+    resolved: ResolvedConfig[SftConfig],
+    fresh: bool = False,
+    checkpoint: Path | None = None,
+    deadline: Deadline | None = None,
+) -> None:
     """Check everything but the cluster, and print what would be trained."""
-    config, prepared, folder = _check_inputs(resolved.config, fresh, checkpoint)
+    config, prepared, folder = _check_inputs(resolved, fresh, checkpoint, deadline)
     folder.require_place()
     if not fresh and prepared.start.has_weights:
-        _require_same_training(folder, config, prepared)
+        with suggest_going_on(resolved, folder, deadline):
+            _require_same_training(folder, config, prepared)
 
     resumed_from = None
     if not fresh:
@@ -251,7 +282,7 @@ def dry_run(resolved: ResolvedConfig[SftConfig], fresh: bool = False, checkpoint
     if folder.complete:
         state = ", complete"
 
-    train_rows, eval_rows = split_rows(prepared.rows, config.data.validation_split, config.seed)
+    train_rows, eval_rows = prepared.parts
     start = prepared.start
     steps = plan_steps(len(train_rows), build_sft_update(config)).steps if train_rows else 0
     show(
@@ -274,6 +305,8 @@ def _show_result(folder: SftFolder) -> None:
         best = f"step {result['best_step']} of {result['optimizer_steps']}"
         early = ", stopped early" if result["stopped_early"] else ""
         show(f"eval_loss: {result['eval_loss_before']:.4f} before training → {result['eval_loss']:.4f} ({best}{early})")
+        if start := describe_start(result["run"]):
+            show(start)
         if result["eval_loss"] >= result["eval_loss_before"]:
             log.warning("the training did not lower eval_loss: check the data and training.learning_rate")
     if folder.is_cut_short:

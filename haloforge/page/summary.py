@@ -25,7 +25,7 @@ from haloforge.run.folders.statistics import (
     has_reward_function,
     is_scoring_again,
 )
-from haloforge.run.reports.report import describe_references, describe_reward_changes
+from haloforge.run.reports.report import describe_references, describe_reward_changes, describe_start
 from haloforge.run.reports.tables import note_unscored
 
 
@@ -73,6 +73,13 @@ def list_criteria(statistics: Statistics) -> set[str]:
 
 def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | None = None) -> Finding:
     """Compare the selected model with the starting model: on the given set, or else on the test sets."""
+    finding = _compare_with_start(statistics, samples, held_out_set)
+    start = describe_start(statistics["run"])
+    has_compared = finding.sides or finding.word == NO_GAIN
+    return replace(finding, reason=f"{finding.reason} {start}") if start and has_compared else finding
+
+
+def _compare_with_start(statistics: Statistics, samples: SampleIndex, held_out_set: str | None) -> Finding:
     best = get_best(statistics)
     start = next((entry for entry in statistics["cycles"] if entry.get("complete")), None)
     if start is None:

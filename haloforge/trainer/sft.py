@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from math import floor
 from pathlib import Path
@@ -73,6 +73,8 @@ class SftJob:
     """The adapter to continue. None starts a new one."""
     schedule: CheckpointSchedule | None = None
     """When to evaluate, save and stop. None runs all steps without checkpoints or evaluation."""
+    eval_rows: Sequence[SftRow] | None = None
+    """Held-out rows besides `rows`, which are then all trained on. None: `validation_split` draws them from `rows`."""
 
 
 def build_sft_job(
@@ -135,13 +137,17 @@ def run_sft(
         trainer.start_adapter(job.adapter_dir)
 
     limit = job.max_tokens or read_context_length(job.settings.model_dir)
-    train_rows, eval_rows = split_rows(job.rows, job.validation_split, job.plan.seed)
+    train_rows = job.rows
+    eval_rows = job.eval_rows
+    if eval_rows is None:
+        train_rows, eval_rows = split_rows(job.rows, job.validation_split, job.plan.seed)
+    row_count = len(train_rows) + len(eval_rows)
     tokenizer = load_tokenizer(job.settings.model_dir, job.settings.trust_remote_code, job.template)
     train = list(make_examples(tokenizer, train_rows, job.system_prompt, limit))
     held_out = list(make_examples(tokenizer, eval_rows, job.system_prompt, limit))
     if not train:
         raise BadInput(
-            f"none of {len(job.rows)} rows is left to train on: {len(eval_rows)} are held out (data.validation_split "
+            f"none of {row_count} rows is left to train on: {len(eval_rows)} are held out (data.validation_split "
             f"{job.validation_split}), and the others are longer than {limit} tokens; raise data.max_seq_length, or "
             "use shorter rows"
         )
@@ -179,7 +185,7 @@ def run_sft(
         update=update,
         train_rows=len(train),
         eval_rows=len(held_out),
-        too_long=len(job.rows) - len(train) - len(held_out),
+        too_long=row_count - len(train) - len(held_out),
         eval_loss=update.held_out_loss,
         notices=tuple(trainer.notices),
     )
@@ -201,15 +207,15 @@ def run_sft(
 
 def split_rows(rows: Sequence[SftRow], share: float, seed: int) -> tuple[list[SftRow], list[SftRow]]:
     """Split rows into training and held-out rows, keeping all rows of one prompt on the same side."""
-
-    def shuffle_key(family: str) -> bytes:
-        return hashlib.sha256(f"{seed}\0{family}".encode()).digest()
-
-    families = sorted({row.family for row in rows}, key=shuffle_key)
+    families = shuffle_families({row.family for row in rows}, seed)
     held_out = set(families[: floor(share * len(families))])
     train_rows = [row for row in rows if row.family not in held_out]
     eval_rows = [row for row in rows if row.family in held_out]
     return train_rows, eval_rows
+
+
+def shuffle_families(families: Iterable[str], seed: int) -> list[str]:
+    return sorted(families, key=lambda family: hashlib.sha256(f"{seed}\0{family}".encode()).digest())
 
 
 def count_long_rows(

@@ -23,10 +23,13 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, MissingTool, RunStopped
 from haloforge.core.fingerprints import fingerprint
+from haloforge.data.history import TaskHistory, copy_history
 from haloforge.demo import functions
 from haloforge.export import preflight
 from haloforge.improve import defaults, pipeline
+from haloforge.improve.folder import ImproveFolder
 from haloforge.improve.harm import has_gained
+from haloforge.improve.history import record_test_tasks, warn_of_new_tasks
 from haloforge.improve.pipeline import Pipeline
 from haloforge.jobs.preparation.references import collect_references
 from haloforge.judge.tasks.prompts import read_prompts
@@ -408,6 +411,32 @@ def test_a_pipeline_does_not_go_on_with_other_weights_than_it_has_measured(fake)
     with pytest.raises(BadInput, match="begun with other weights"):
         fake.improve()
     assert fake.typed == []
+
+
+def test_the_next_night_keeps_the_roles_of_the_tasks_and_is_offered_when_the_file_grows(fake, caplog):
+    def read_parts(folder):
+        return [
+            {task.text for task in read_prompts(file)} for file in (folder.train, folder.validation, folder.held_out)
+        ]
+
+    fake.improve()
+    first = ImproveFolder(fake.folder)
+    history = TaskHistory()
+    history.add_tasks({"training": read_prompts(first.train), "validation": read_prompts(first.validation)})
+    history.write(first.run)  # as `raft train` does
+    record_test_tasks(first)
+    warn_of_new_tasks(fake.tasks, first, ["improve", "tasks.jsonl"])
+    assert "not in this folder's split" not in caplog.text
+
+    write_tasks(fake.tasks, 80)
+    warn_of_new_tasks(fake.tasks, first, ["improve", "tasks.jsonl"])
+    assert f"improve tasks.jsonl --model '{first.run}/final_model' --output '{first.path}-2'" in caplog.text
+
+    copy_history(first.run, fake.model)
+    fake.folder = fake.folder.with_name("second")
+    fake.improve()
+    for before, after in zip(read_parts(first), read_parts(ImproveFolder(fake.folder)), strict=True):
+        assert before < after
 
 
 def test_a_folder_of_an_earlier_release_goes_on_with_raft_alone(fake):

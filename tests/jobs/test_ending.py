@@ -216,6 +216,6 @@ def test_learning_rate_and_answer_length_are_flags(flag, monkeypatch):
     from typer.testing import CliRunner
 
     seen = []
-    monkeypatch.setattr(command.raft, "dry_run", lambda resolved, fresh: seen.append(resolved.config))
+    monkeypatch.setattr(command.raft, "dry_run", lambda resolved, *_: seen.append(resolved.config))
     CliRunner().invoke(command.app, ["--model=m", flag, "3e-5", "--max-new-tokens=77", "--dry-run"])
     assert (seen[0].training.learning_rate, seen[0].generation.max_new_tokens) == (3e-5, 77)

@@ -10,7 +10,7 @@ import pytest
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import TrainingExample
-from haloforge.jobs.preparation.replay import mix_in_replay, read_replay_examples
+from haloforge.jobs.preparation.replay import make_replay_examples, mix_in_replay, read_replay_rows
 from haloforge.trainer.sft_rows import SftRow
 from tests.support.fake_runs import make_run, play
 from tests.support.tiny_models import build_model
@@ -34,11 +34,11 @@ def test_sft_gets_its_share_of_right_answers_but_none_more_than_four_times(verif
 
 def test_raft_refuses_a_file_that_it_cannot_replay(verified, tmp_path):
     model, config = str(build_model(tmp_path / "model")), RaftConfig(replay={"file": verified})
-    assert len(read_replay_examples(config, model, 200)) == 5
+    assert len(make_replay_examples(config, read_replay_rows(config), model, 200)) == 5
     with pytest.raises(BadInput, match="longer than the run's 2 tokens"):
-        read_replay_examples(config, model, 2)
+        make_replay_examples(config, read_replay_rows(config), model, 2)
     with pytest.raises(BadInput, match=r"replay\.file 'absent' not found"):
-        read_replay_examples(RaftConfig(replay={"file": "absent"}), model, 200)
+        read_replay_rows(RaftConfig(replay={"file": "absent"}))
 
 
 def test_every_update_of_raft_gets_its_share_and_the_same_one_in_a_second_run(tmp_path):

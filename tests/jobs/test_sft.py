@@ -245,7 +245,7 @@ def test_a_training_leaves_what_is_promised(place, trainer, capsys):
     out = place / "out"
     assert {path.name for path in out.iterdir()} == {
         *("final_model", "checkpoint-2", "checkpoint-4", "checkpoint-6", "metrics.jsonl", "logs", ".lock"),
-        *("resolved_config.yaml", "versions.json", "sft_statistics.json", "sft.log"),
+        *("resolved_config.yaml", "versions.json", "sft_statistics.json", "sft.log", "task_history.json"),
     }
     rows = metrics(out)
     assert all(set(row) == {"step", "epoch", "train_loss", "eval_loss", "learning_rate"} for row in rows)
@@ -374,7 +374,7 @@ def test_other_settings_are_refused_with_the_difference_and_fresh_moves_the_fold
     with (place / "data.jsonl").open("a") as file:
         file.write('{"text": "more"}\n')
     assert sft(*GOOD) == 2
-    assert "data_digest" in capsys.readouterr().err
+    assert "rows were added, removed or changed" in capsys.readouterr().err
     assert sft(*GOOD, "--set", "placement=cpu", "--set", "training.logging_steps=1") == 2, "still other data"
     trainer.break_after = None
     assert sft(*GOOD, "--fresh", "--epochs", "5") == 0

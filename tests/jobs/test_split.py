@@ -13,7 +13,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Case, Place, Task, Turn
 from haloforge.jobs.preparation.leaks import drop_leaked_rows, drop_leaks
 from haloforge.jobs.preparation.split import draw_split, find_unused, separate_validation
-from haloforge.jobs.preparation.tasks import choose_tasks
+from haloforge.jobs.preparation.tasks import choose_tasks, read_all_tasks
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.run.folders.statistics import make_split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE, write_excerpts
@@ -113,7 +113,7 @@ def test_humaneval_in_six_languages_keeps_its_problems_together():
 def choose(tmp_path, tasks, split=None, **settings):
     write_prompts(tmp_path / "tasks.jsonl", tasks.values())
     config = RaftConfig().with_values({"prompts": str(tmp_path / "tasks.jsonl"), **settings})
-    return choose_tasks(config, {}, split=split)
+    return choose_tasks(config, {}, read_all_tasks(config, {}), split)
 
 
 def test_a_stored_split_stays_whatever_the_settings_and_the_order_of_the_file(tmp_path):
@@ -199,7 +199,7 @@ def test_a_run_that_left_out_conversations_for_their_last_message_resumes_withou
 
     files = {"prompts": f"{tmp_path}/tasks.jsonl", "evaluation.prompts": f"{tmp_path}/test.jsonl"}
     config = RaftConfig().with_values({**files, "output_dir": str(tmp_path)})
-    chosen, _ = choose_tasks(config, {"prompts_digest": "stored"}, split=make_split())
+    chosen, _ = choose_tasks(config, {"prompts_digest": "stored"}, read_all_tasks(config, {}), make_split())
     assert "".join(chosen.tasks) == resumed
 
 
@@ -209,7 +209,7 @@ def test_a_resumed_run_keeps_the_conversations_that_it_validates_with(tmp_path):
     write_excerpts(tmp_path, training, {"validation": validation, **first.held_out})
 
     config = RaftConfig().with_values({"prompts": f"{tmp_path}/tasks.jsonl", "output_dir": str(tmp_path)})
-    assert choose_tasks(config, {"prompts_digest": "stored"}, split=split)[0] == first
+    assert choose_tasks(config, {"prompts_digest": "stored"}, read_all_tasks(config, {}), split)[0] == first
 
 
 REWORDINGS = {

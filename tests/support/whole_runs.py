@@ -7,6 +7,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -16,6 +17,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from haloforge.data.history import HISTORY_FILE
 from haloforge.processes import leash
 from tests.support.tiny_models import build_model
 
@@ -87,7 +89,8 @@ def make_place(place: Path) -> Path:
             module="haloforge.sft",
         )
     )  # fmt: skip
-    (place / "base").symlink_to(place / "sft/final_model")
+    # As a base model, it has no record of its tasks, so a run may hold them out.
+    shutil.copytree(place / "sft/final_model", place / "base", ignore=shutil.ignore_patterns(HISTORY_FILE))
 
     lines = [json.dumps({"prompt": text, "language": "c", "tests": CASES}) + "\n" for text in PHRASES]
     (place / "prompts.jsonl").write_text("".join(lines[:-2]))

@@ -15,7 +15,9 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
 from haloforge.core.records import ProjectForm, Task, TrainingExample
+from haloforge.data.history import HISTORY_FILE, Role, TaskHistory, convert_row
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
+from haloforge.jobs.preparation.ancestors import name_trained_start, read_history
 from haloforge.jobs.preparation.commits import pin_data_sets
 from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks
 from haloforge.jobs.preparation.lengths import check_lengths, fit_answer_length
@@ -23,10 +25,17 @@ from haloforge.jobs.preparation.memory import require_raft_memory
 from haloforge.jobs.preparation.own_verifier import try_own_verifier
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt, add_language_hint
 from haloforge.jobs.preparation.references import ReferenceAnswers, collect_references
-from haloforge.jobs.preparation.replay import read_replay_examples
-from haloforge.jobs.preparation.split import add_missing_groups, find_unused, separate_validation
+from haloforge.jobs.preparation.replay import make_replay_examples, read_replay_rows
+from haloforge.jobs.preparation.split import add_missing_groups, drop_ids, find_unused, separate_validation
 from haloforge.jobs.preparation.start import find_start, require_method, use_trained_prompt_format, warn_of_limits
-from haloforge.jobs.preparation.tasks import choose_tasks, digest_schemas, keep_stored_prompts, make_bad_rows
+from haloforge.jobs.preparation.tasks import (
+    Tasks,
+    choose_tasks,
+    digest_schemas,
+    keep_stored_prompts,
+    make_bad_rows,
+    read_all_tasks,
+)
 from haloforge.jobs.preparation.tools import offer_tools, require_tool_format, use_environment_reward
 from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
@@ -37,7 +46,7 @@ from haloforge.judge.verifiers.custom import is_custom
 from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.project_form import apply_form, decide_form, set_form
-from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.run import TEST_SET, RunFolder
 from haloforge.run.folders.statistics import Split, make_split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 from haloforge.run.loop.sources.curriculum import Curriculum, choose_curriculum
@@ -45,6 +54,7 @@ from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.objectives import find_objective
 from haloforge.run.reports.tracking import require_trackers
 from haloforge.run.verifier_settings import build_verifier_arguments, digest_own_reward, has_reward_changed
+from haloforge.trainer.sft_rows import SftRow
 from haloforge.trainer.targets import check_lora_settings
 
 log = logging.getLogger("haloforge")
@@ -72,6 +82,12 @@ class PreparedRun:
     replay: Sequence[TrainingExample] = ()
     references: ReferenceAnswers | None = None
     split: Split = field(default_factory=make_split)
+    history: TaskHistory = field(default_factory=TaskHistory)
+    """That of the starting model."""
+    as_read: Mapping[Role, Sequence[Task]] = field(default_factory=dict)
+    """The tasks by their role, as the next run will read them: without the hints that this one adds."""
+    set_keys: Sequence[str] = ()
+    """The settings that the user has set."""
 
     @cached_property
     def training(self) -> dict[str, Task]:
@@ -113,6 +129,18 @@ class PreparedRun:
         """A copy in which the training prompts and each held-out set are changed."""
         held_out = {name: change(group) for name, group in self.held_out.items()}
         return replace(self, tasks=change(self.tasks), held_out=held_out)
+
+    def record_tasks(self, folder: RunFolder) -> None:
+        """Put the split into the statistics, and write the task history once. The caller saves the statistics."""
+        run = folder.statistics["run"]
+        run |= {"split": self.split, **name_trained_start(self.start, self.history)}
+        if self.left_out:
+            run["left_out"] = self.left_out
+
+        if not ("identity" in run and (folder.path / HISTORY_FILE).exists()):
+            history = TaskHistory(dict(self.history.entries))
+            history.add_tasks(self.as_read)
+            history.write(folder.path)
 
     def make_curriculum(self, config: RaftConfig, folder: RunFolder) -> Curriculum:
         return choose_curriculum(TrainingTasks(self.training, config, folder), self.references, self.control_of)
@@ -177,27 +205,31 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
         )
     assert config.prompts is not None
 
-    # The tasks and their split.
+    # The tasks, the model, and the split, which depends on what the model has been trained on.
     bad_rows = make_bad_rows(config)
     output = paths.resolve_output(config.output_dir)
     control_of = paths.find_input(config.raft.control_of, "run") if config.raft.control_of else None
     stored_split = _read_split(output if stored_identity else control_of)
-    (demo, tasks, held_out), split = choose_tasks(config, stored_identity, bad_rows, stored_split)
+    resumed = output if stored_identity else None
+    all_tasks = read_all_tasks(config, stored_identity, bad_rows)
+    start = find_start(config, all_tasks.demo)
+    history = read_history(start, resumed)
+    (demo, tasks, held_out), split = choose_tasks(config, stored_identity, all_tasks, stored_split, history)
 
-    # The model.
-    start = find_start(config, demo).with_permanent_folders()
+    start = start.with_permanent_folders()
     check_lora_settings(config, start)
     verifier = kind_of(config.verifier.type)
     languages = tuple(verifier.rows) if issubclass(verifier, ProgramVerifier) else ()
     require_method(config, start)
     warn_of_limits(config, start)
-    prepared = PreparedRun(output, tasks, held_out, start, control_of, languages=languages, split=split)
+    prepared = PreparedRun(
+        output, tasks, held_out, start, control_of, languages=languages, split=split, history=history
+    )
     prepared = prepared.with_groups(lambda group: offer_tools(config, keep_stored_prompts(group, stored_identity)))
     require_tool_format(config, start.base_dir, prepared.every_task[0])
 
     # Leave out the tasks that cannot be verified.
     prepared = _drop_unverifiable(prepared, config, bad_rows)
-    resumed = output if stored_identity else None
     prepared = replace(prepared, tasks=drop_unusable_queries(prepared.tasks, prepared.held_out, config, resumed))
     if config.generation.tell_language:
         prepared = prepared.with_each(lambda task: add_language_hint(task, languages, config.generation.system_prompt))
@@ -211,7 +243,7 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
             prepared = replace(prepared, tasks=drop_benchmark_tasks(prepared.tasks, config.prompts))
         prepared = prepared.with_each(name_function)
     if not (skips_leak_checks or stored_split):
-        split["unused"] = find_unused(split, prepared.tasks)
+        split["unused"] = sorted({*split["unused"], *find_unused(split, prepared.tasks)})
     add_missing_groups(split, prepared.validation, prepared.held_out)
 
     if not prepared.training:
@@ -231,9 +263,23 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
         task for members in (prepared.validation, *prepared.test_sets.values()) for task in members.values()
     ]
     max_tokens = first_prompt.longest_tokens + config.generation.max_new_tokens
-    replay = read_replay_examples(config, start.base_dir, max_tokens, held_out_tasks)
+    replay_rows = read_replay_rows(config, held_out_tasks)
+    replay = make_replay_examples(config, replay_rows, start.base_dir, max_tokens)
     prepared = replace(prepared, references=collect_references(config, start, prepared.training), replay=replay)
-    return replace(prepared, first_prompt=first_prompt, project_form=config.generation.project_form)
+    as_read = _sort_by_role(prepared, Tasks(demo, tasks, held_out), replay_rows)
+    return replace(prepared, first_prompt=first_prompt, project_form=config.generation.project_form, as_read=as_read)
+
+
+def _sort_by_role(prepared: PreparedRun, as_read: Tasks, replay_rows: Sequence[SftRow]) -> dict[Role, list[Task]]:
+    _, tasks, held_out = as_read
+    drawn_set = TEST_SET if prepared.split["test"] else None
+    held_out = {name: members if name == drawn_set else drop_ids(members) for name, members in held_out.items()}
+    _, validation = separate_validation(prepared.split, tasks, held_out)
+    return {
+        "training": [*(tasks[id_] for id_ in prepared.training), *map(convert_row, replay_rows)],
+        "validation": list(validation.values()),
+        "test": [task for name in prepared.test_sets for task in held_out[name].values()],
+    }
 
 
 def _drop_unverifiable(prepared: PreparedRun, config: RaftConfig, bad: BadRows) -> PreparedRun:

@@ -32,13 +32,16 @@ def mix_in_replay(rows: Sequence[SftRow], config: SftConfig) -> list[SftRow]:
     return [*rows, *islice(cycle(replay_rows), count)]
 
 
-def read_replay_examples(
-    config: RaftConfig, model_dir: str, max_tokens: int, held_out: Sequence[Task] = ()
+def read_replay_rows(config: RaftConfig, held_out: Sequence[Task] = ()) -> list[SftRow]:
+    """Return the rows to replay that answer no held-out task. Raises BadInput if their file is unusable."""
+    rows = _read_rows(config)
+    return drop_leaked_rows(rows, held_out) if rows and not config.train_on_evaluation_data else rows
+
+
+def make_replay_examples(
+    config: RaftConfig, rows: Sequence[SftRow], model_dir: str, max_tokens: int
 ) -> list[TrainingExample]:
     """Return the replayed answers that are no longer than the run's own samples. Raises BadInput if there are none."""
-    rows = _read_rows(config)
-    if rows and not config.train_on_evaluation_data:
-        rows = drop_leaked_rows(rows, held_out)
     if not rows:
         return []
 

@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
-import hashlib
 import logging
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any
 
 from haloforge import config as schema
 from haloforge.config import SftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.data.history import TaskHistory, convert_row
 from haloforge.demo.builtin import DEMO_LANGUAGES, ensure_practice
 from haloforge.hardware.packages import require_packages
+from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.jobs.preparation.commits import pin_data_sets
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.replay import mix_in_replay
+from haloforge.jobs.preparation.sft_split import RowSplit, digest_rows, draw_row_split
 from haloforge.jobs.preparation.start import require_method, warn_of_limits
 from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, digest_schemas
-from haloforge.judge.tasks.messages import format_messages
 from haloforge.judge.tasks.sources import find_source
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_context_length
@@ -27,7 +29,7 @@ from haloforge.model.project_form import decide_form
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.model.rendering import load_tokenizer, render_example, warn_of_unshown_schemas, warn_of_unused_variables
 from haloforge.run.reports.tracking import require_trackers
-from haloforge.trainer.sft import count_long_rows
+from haloforge.trainer.sft import count_long_rows, split_rows
 from haloforge.trainer.sft_rows import SftRow, read_sft_rows
 from haloforge.trainer.targets import check_lora_settings
 
@@ -47,26 +49,43 @@ class PreparedSft:
     rows: Sequence[SftRow]
     first_prompt: RenderedPrompt | None = None
     """The first question, as the model gets it."""
+    history: TaskHistory = field(default_factory=TaskHistory)
+    """That of the starting model."""
+    split: RowSplit | None = None
+    """None if the starting model has no history. The split then follows from the rows and the seed."""
+
+    @cached_property
+    def parts(self) -> tuple[list[SftRow], list[SftRow]]:
+        """The rows to train on, and those to validate with."""
+        if self.split is None:
+            return split_rows(self.rows, self.config.data.validation_split, self.config.seed)
+
+        not_trained = {*self.split["validation"], *self.split["unused"]}
+        training = [row for position, row in enumerate(self.rows) if position not in not_trained]
+        return training, [self.rows[position] for position in self.split["validation"]]
+
+    def extend_history(self) -> TaskHistory:
+        """Return the history of the model that this training makes."""
+        training, validation = ([convert_row(row) for row in part] for part in self.parts)
+        history = TaskHistory(dict(self.history.entries))
+        history.add_tasks({"training": training, "validation": validation})
+        return history
 
     def identity(self, config: SftConfig) -> dict[str, Any]:
         """What must stay the same if this training is resumed."""
-        data = hashlib.sha256(repr([_select_hashed(row) for row in self.rows]).encode()).hexdigest()[:16]
+        data = digest_rows(self.rows)
         identity = {**schema.select_sft_identity(config), "start_digest": self.start.digest, "data_digest": data}
         return identity | digest_schemas(row.tool_use for row in self.rows)
 
 
-def _select_hashed(row: SftRow) -> object:
-    """Hash no more than a row has, so that the digests of earlier releases stay valid."""
-    if any(turn.calls for turn in row.turns):
-        return format_messages(row.turns)
-    return (row.prompt, row.completion, row.before) if row.before else (row.prompt, row.completion)
-
-
-def prepare_sft(config: SftConfig, stored_identity: Mapping[str, Any] | None = None) -> PreparedSft:
+def prepare_sft(
+    config: SftConfig, stored_identity: Mapping[str, Any] | None = None, stored_split: RowSplit | None = None
+) -> PreparedSft:
     """Read and check the inputs. Raises BadInput or MissingTool.
 
     Args:
         stored_identity: that of a resumed training. Its config has the prompt format already, so none is inherited.
+        stored_split: that of a resumed training, if it has one.
     """
     require_packages("ray", "torch", "transformers", "peft", "trl", "tensorboard")
     require_trackers(config)
@@ -94,7 +113,11 @@ def prepare_sft(config: SftConfig, stored_identity: Mapping[str, Any] | None = N
 
     tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
     warn_of_long_rows(tokenizer, rows, config, config.data.max_seq_length or read_context_length(start.base_dir))
-    return PreparedSft(config, start.with_permanent_folders(), rows, render_first_question(tokenizer, rows, config))
+    first_prompt = render_first_question(tokenizer, rows, config)
+
+    history = read_history(start, paths.resolve_output(config.output_dir) if stored_identity else None)
+    split = draw_row_split(config, rows, history) if history and not stored_identity else stored_split
+    return PreparedSft(config, start.with_permanent_folders(), rows, first_prompt, history, split)
 
 
 def warn_of_long_rows(tokenizer: Any, rows: Sequence[SftRow], config: SftConfig, limit: int | None) -> None:

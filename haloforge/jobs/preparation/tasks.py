@@ -16,11 +16,12 @@ from haloforge.core.files import RowFile
 from haloforge.core.records import Task, ToolUse, Turn
 from haloforge.core.texts import read_text
 from haloforge.data.grouping import write_question
+from haloforge.data.history import TaskHistory
 from haloforge.data.overlap import find_leaks
 from haloforge.demo.builtin import find_builtin_demo, find_builtin_file
 from haloforge.demo.folder import DemoFolder
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
-from haloforge.jobs.preparation.split import add_test_set, draw_split
+from haloforge.jobs.preparation.split import add_test_set, draw_split, drop_seen_tasks, find_seen_tasks
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, read_prompts, refuse_evaluation_data
 from haloforge.judge.tasks.sources import find_source
@@ -145,17 +146,22 @@ def _check_distinct(sets: Mapping[str, Mapping[str, Task]]) -> None:
 
 
 def choose_tasks(
-    config: RaftConfig, stored_identity: Mapping[str, Any], bad: BadRows | None = None, split: Split | None = None
+    config: RaftConfig,
+    stored_identity: Mapping[str, Any],
+    all_tasks: Tasks,
+    split: Split | None = None,
+    history: TaskHistory | None = None,
 ) -> tuple[Tasks, Split]:
-    """Read the tasks, add the few-shot context, and take the held-out sets out of the prompts.
+    """Add the few-shot context, and take the held-out sets out of the prompts.
 
     The split's own validation tasks are still among the prompts.
 
     Args:
         split: the stored split. None: a new one is drawn.
+        history: that of the starting model, which a new split follows.
     """
     assert config.prompts is not None
-    demo, tasks, named_sets = read_all_tasks(config, stored_identity, bad)
+    demo, tasks, named_sets = all_tasks
     has_few_shot = config.generation.few_shot or any(task.few_shot for task in tasks.values())
     if has_few_shot:
         file = config.generation.few_shot
@@ -163,13 +169,17 @@ def choose_tasks(
         tasks = add_few_shot(tasks, few_shot)
         named_sets = {name: add_few_shot(members, few_shot) for name, members in named_sets.items()}
 
-    split = split or draw_split(config, _without(tasks, named_sets), named_sets)
+    seen = split.get("seen", {}) if split else find_seen_tasks(history, tasks, named_sets)
+    named_sets = drop_seen_tasks(named_sets, seen)
+    split = split or draw_split(config, _without(tasks, named_sets), named_sets, history)
+    if seen:
+        split["seen"] = seen
     held_out = add_test_set(split, tasks, named_sets)
     if split["validation_set"] not in (None, *held_out) and VALIDATION_SET in held_out:
         split["validation_set"] = VALIDATION_SET  # an earlier release stored the validation set under another name
 
     trained = _without(tasks, held_out)
-    if stored_identity and not split["validation"]:  # earlier releases drew no validation tasks
+    if stored_identity and not (split["validation"] or split["unused"]):  # earlier releases drew no such tasks
         trained = _keep_initial_conversations(trained, held_out, paths.resolve_output(config.output_dir))
     if len(trained) < len(tasks):
         log.info("%d of %d prompts are held out and not trained on", len(tasks) - len(trained), len(tasks))

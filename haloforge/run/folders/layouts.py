@@ -61,7 +61,15 @@ class Layout:
         return [path for path in self.list_entries(folder) if has_content(path) and not _is_leftover(path)]
 
 
-_TRAINING_NAMES = ("resolved_config.yaml", "versions.json", "metrics.jsonl", "logs", "final_model", "tracker_*.json")
+_TRAINING_NAMES = (
+    "resolved_config.yaml",
+    "versions.json",
+    "task_history.json",
+    "metrics.jsonl",
+    "logs",
+    "final_model",
+    "tracker_*.json",
+)
 
 RAFT = Layout(
     command="raft train",

@@ -13,6 +13,7 @@ import os
 import tempfile
 import time
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -53,7 +54,15 @@ DECIDED_KEYS = (
 DEMO_CONFIG = "demo.yaml"
 EARLIER_DEMO_VALUES = {"raft.samples_per_prompt": 4, "training.learning_rate": 1e-3}
 """The demo config's values in version 0.1.0 that have since changed. Runs of that version resume with them."""
+TASK_DIGESTS = ("prompts_digest", "data_digest", "tools_digest")
+"""The keys of an identity that stand for the tasks or rows."""
+STORED_SOURCE = "run folder"
+PYTHON_SOURCE = "Python arguments"
 ConfigT = TypeVar("ConfigT", bound=RaftConfig | SftConfig)
+
+
+class OtherTasks(BadInput):
+    """The output folder holds a run that began with other tasks or rows."""
 
 
 class OutputFolder:
@@ -235,6 +244,14 @@ class OutputFolder:
         if before is None:
             return
         changed = list_differences(seal_secrets(before), now)
+        settings = [line for line in changed if not line.startswith(TASK_DIGESTS)]
+        if len(settings) < len(changed):
+            others = "".join(f"\n  {line}" for line in settings)
+            raise OtherTasks(
+                f"{self.path} cannot be resumed, because tasks or rows were added, removed or changed since it began"
+                + (f", and so were these settings:{others}" if others else ".")
+                + "\nTo start over, use --fresh, which moves it aside, or choose another --output."
+            )
         if changed:
             raise BadInput(
                 f"{self.path} holds a run with other settings:\n  " + "\n  ".join(changed) + "\n"
@@ -309,9 +326,9 @@ def resolve_config(
         layers = [ConfigLayer(layer.source, _drop_decided_autos(layer.values, run_values)) for layer in layers]
         if config_name and Path(config_name).name == DEMO_CONFIG:
             layers[0] = ConfigLayer(layers[0].source, _drop_new_demo_values(layers[0].values, schema.flatten(stored)))
-        layers.insert(0, ConfigLayer(f"run folder {folder.path}", run_values))
+        layers.insert(0, ConfigLayer(f"{STORED_SOURCE} {folder.path}", run_values))
         resolved = schema.resolve(kind, layers)
-    return resolved
+    return replace(resolved, file=file)
 
 
 def _read_earlier_values(kind: type[Block], stored: Mapping[str, Any]) -> dict[str, Any]:

@@ -19,6 +19,7 @@ from haloforge import config as schema
 from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, format_json_line, stop_on_write_error
+from haloforge.data.history import TaskHistory
 from haloforge.run.folders import layouts
 from haloforge.run.folders.output import LOGS_FOLDER, METRICS_FILE, METRICS_KEYS, OutputFolder
 from haloforge.run.folders.tensorboard_log import TensorBoardLog, remove_event_files
@@ -41,7 +42,7 @@ class SftFolder(OutputFolder):
     def __init__(self, path: Path) -> None:
         super().__init__(path)
         self.statistics: dict[str, Any] = {"schema": 1, "run": {}, "finished": False}
-        self._pending_record: tuple[dict[str, Any], dict[str, Any], dict[str, str]] | None = None
+        self._pending_record: tuple[dict[str, Any], dict[str, Any], dict[str, str], TaskHistory | None] | None = None
         self._metrics = RowFile(path / METRICS_FILE)
         self._board: TensorBoardLog | None = None
 
@@ -77,19 +78,26 @@ class SftFolder(OutputFolder):
         has_notice = any(text.startswith(checkpoints.TIME_WAS_UP) for text in self.statistics.get("notices", ()))
         return bool(self.statistics.get("cut_short", has_notice))
 
-    def begin(self, identity: Mapping[str, Any], config: dict[str, Any], versions: dict[str, str]) -> None:
-        """Register the training's identity and settings. Raises BadInput if the folder holds another training.
+    def begin(
+        self, run: dict[str, Any], config: dict[str, Any], versions: dict[str, str], history: TaskHistory | None
+    ) -> None:
+        """Register the entries of `run` in the statistics, the settings, and the task history if it is not stored yet.
 
         They are written only with the first log row, when the trainer has accepted all settings. That way the next
         command does not inherit a setting that was refused.
+
+        Raises:
+            BadInput: the folder holds another training.
         """
-        self.require_same_identity(identity)
-        self._pending_record = (dict(identity), config, versions)
+        self.require_same_identity(run["identity"])
+        self._pending_record = (run, config, versions, history)
 
     def _record(self) -> None:
         if self._pending_record is not None:
-            identity, config, versions = self._pending_record
-            self.statistics["run"] |= {"identity": identity, "name": self.path.name}
+            run, config, versions, history = self._pending_record
+            self.statistics["run"] |= run | {"name": self.path.name}
+            if history is not None:
+                history.write(self.path)
             self.write_config(config)
             self.write_json("versions.json", versions)
             self.write_json(STATISTICS, self.statistics)

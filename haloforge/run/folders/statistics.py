@@ -238,11 +238,13 @@ class Split(TypedDict):
     test: list[str]
     validation: list[str]
     unused: list[str]
-    """Near-duplicates of validation tasks."""
+    """Near-duplicates of validation tasks, and tasks that earlier runs held out and this one has no set for."""
     validation_set: str | None
     """The name of the held-out set that is used for validation instead of `validation`."""
     groups: dict[str, dict[str, int]]
     """The number of each held-out task's group, by set and id."""
+    seen: NotRequired[dict[str, list[str]]]
+    """By named set, the tasks that are left out of it, because the starting model has learnt from them."""
 
 
 class UpdateEntry(TypedDict):
@@ -290,6 +292,8 @@ class Statistics(TypedDict):
 
     identity         its settings and digests
     name, base       the folder's name, and the base model's folder
+    start            the starting model, if an earlier run has trained it
+    set_keys         the settings that the user has set
     split, left_out  the tasks that are held out, and those that cannot be verified
     evaluated        by set, the number of its tasks that are evaluated, where a time limit has cut it
     schedule         its learning rates and temperature (haloforge.config.schedule)

@@ -1,4 +1,4 @@
-"""Makes a trained model a standard Hugging Face model: writes its card, and an adapter's base id and tokenizer."""
+"""Makes a trained model a standard Hugging Face model: its card and task history, an adapter's base and tokenizer."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from pathlib import Path
 
 from haloforge.core.files import write_text
 from haloforge.core.launch import format_command
+from haloforge.data.history import copy_history
 from haloforge.engine.settings import VLLM_RANKS
 from haloforge.model import hub
 from haloforge.model.metadata import read_adapter_config
@@ -26,6 +27,7 @@ def make_portable(model: Path, base: Path, name: str, statistics: Statistics | N
         if hub_id := hub.find_hub_id(base):
             config |= {"base_model_name_or_path": hub_id, "revision": base.name}
             write_text(model / "adapter_config.json", json.dumps(config, indent=2) + "\n")
+    copy_history(model.parent, model)
     write_card(model, base, name, statistics)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from haloforge.run.folders.statistics import (
@@ -128,6 +128,11 @@ def format_test_rates(statistics: Statistics, checkpoint: Checkpoint) -> str:
     if "eval_unfinished" in entry:
         rates.append(f"without {entry['eval_unfinished']} tasks, because the deadline came")
     return ", ".join(rates)
+
+
+def describe_start(run: Mapping[str, Any]) -> str | None:
+    """Say which model the figures "before training" are of, unless it is a base model. `run` is from the statistics."""
+    return f"The comparison is with {run['start']}, the model that this run started from." if "start" in run else None
 
 
 def name_best(statistics: Statistics) -> str:

@@ -170,10 +170,14 @@ class RunStatus:
 
 
 def format_continuation(statistics: Statistics, launch: Launch, folder: Path) -> str:
-    """Format the command that continues a run. A run without a number of cycles needs a new deadline."""
+    """Format the command that continues a run."""
+    return launch.format_raft("--output", folder, *list_deadline_options(statistics))
+
+
+def list_deadline_options(statistics: Statistics) -> list[str]:
+    """A run without a number of cycles needs a new deadline for each command."""
     is_open_ended = statistics["run"].get("num_cycles", 0) is None
-    deadline = ["--hours", "8"] if is_open_ended else []
-    return launch.format_raft("--output", folder, *deadline)
+    return ["--hours", "8"] if is_open_ended else []
 
 
 def require_run_folder(folder: Path) -> None:

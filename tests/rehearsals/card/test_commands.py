@@ -29,7 +29,9 @@ def test_setup_proves_the_installation_again(machine):
 
 
 def test_a_model_is_fine_tuned_trained_on_measured_and_exported(machine, tiny_run):
-    machine.run("haloforge", "sft", "train", "--model=base", "--data=data.jsonl", "--epochs=2", "--output=sft")
+    rows = (machine.folder / "data.jsonl").read_text().splitlines(keepends=True)
+    (machine.folder / "sft.jsonl").write_text("".join(rows[:-4]))  # the last rows answer the held-out tasks
+    machine.run("haloforge", "sft", "train", "--model=base", "--data=sft.jsonl", "--epochs=2", "--output=sft")
     assert machine.find_peak_bytes("ray::")
 
     raft = ("haloforge", "raft", "train", "--config=run.yaml", "--cycles=1", "--output=raft")

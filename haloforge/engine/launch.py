@@ -141,6 +141,8 @@ def build_cpu_arguments(settings: EngineSettings) -> dict[str, Any]:
 def _require_cpu_needs(settings: EngineSettings) -> None:
     """Raise if the architecture needs something that is missing here. vLLM would hide the cause, or crash later."""
     needs = SUPPORT.get(name_architecture(read_config(settings.model_dir)), Support()).cpu_needs
+    if "a GPU" in needs:
+        raise BadInput(f"vLLM runs {settings.model_dir} only on a GPU: choose another model")
     if "torchvision" in needs and importlib.util.find_spec("torchvision") is None:
         raise MissingTool(
             f"vLLM needs torchvision for {settings.model_dir}, even without images: pip install --no-deps "

@@ -18,8 +18,11 @@ class Support:
     """Whether samples can share the computation of a common prefix, as long as they fit a sliding window."""
     sync: Literal["adapter", "merged on a CPU", "merged"] = "adapter"
     """How an update reaches vLLM."""
-    cpu_needs: tuple[Literal["torchvision", "AMX", "bfloat16"], ...] = ()
-    """What vLLM's CPU build needs for it: the torchvision package, Intel's AMX instructions, or the bfloat16 dtype."""
+    cpu_needs: tuple[Literal["torchvision", "AMX", "bfloat16", "a GPU"], ...] = ()
+    """What vLLM's CPU build needs for it: the torchvision package, Intel's AMX instructions, or the bfloat16 dtype.
+
+    "a GPU" means that the CPU build cannot run it at all.
+    """
     quantised: bool = True
     """Whether its GGUF file can be quantised."""
 
@@ -30,6 +33,8 @@ class Support:
         ]
         slower = "slower on a GPU" if self.prefix_tree else "slower"  # a CPU does not pack by default
         limits = [f"it trains without {' or '.join(unsupported)}, which is {slower}"] if unsupported else []
+        if serves and "a GPU" in self.cpu_needs:
+            return [*limits, "vLLM runs it only on a GPU"]
         if serves and self.sync != "adapter":
             where = "" if self.sync == "merged" else "on a CPU, "
             limits.append(f"{where}vLLM restarts on a merged model after each training")
@@ -57,7 +62,11 @@ SUPPORT = {
     "qwen2": Support(),
     "qwen3": Support(),
     "qwen3_5": Support(packing=False, prefix_tree=False, cpu_needs=("torchvision", "bfloat16")),
+    "qwen3_5_moe": Support(
+        packing=False, prefix_tree=False, sync="merged on a CPU", cpu_needs=("torchvision", "bfloat16")
+    ),
     "qwen3_moe": Support(sync="merged on a CPU"),
+    "qwen4_exp": Support(packing=False, prefix_tree=False, sync="merged on a CPU", cpu_needs=("a GPU",)),
     "smollm3": Support(),
     "starcoder2": Support(),
 }

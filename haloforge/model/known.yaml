@@ -2,7 +2,7 @@
 #
 # config: what the config.json of all the family's models has. A row of `models` is
 #   VERSION: [hub id, memory in GB that earlier documents named or null, hidden_size, num_hidden_layers,
-#             num_attention_heads, num_key_value_heads, intermediate_size, {more keys of its config.json}]
+#             num_attention_heads, num_key_value_heads, intermediate_size or null, {more keys of its config.json}]
 # With these sizes the memory is estimated as for a run; no figure of it is typed here.
 # lora: last names of the modules that get an adapter, for the family or a version; absent: the seven usual projections.
 # refused: why haloforge cannot use the family, or a version (key `refused` in its last column).
@@ -163,6 +163,36 @@ qwen3.5:
     4b: [Qwen/Qwen3.5-4B, null, 2560, 32, 16, 4, 9216, {tie_word_embeddings: true}]
     9b: [Qwen/Qwen3.5-9B, null, 4096, 32, 16, 4, 12288]
     27b: [Qwen/Qwen3.5-27B, null, 5120, 64, 24, 4, 17408, {linear_num_value_heads: 48}]
+
+qwen3.6:
+  licence: Apache-2.0  # the model cards
+  default: 35b-a3b
+  lora: [q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj, down_proj, out_proj]
+  config:
+    {model_type: qwen3_5, architectures: [Qwen3_5ForConditionalGeneration], vocab_size: 248320,
+     max_position_embeddings: 262144, head_dim: 256, full_attention_interval: 4, linear_num_key_heads: 16}
+  models:
+    27b: [Qwen/Qwen3.6-27B, null, 5120, 64, 24, 4, 17408, {linear_num_value_heads: 48}]
+    35b-a3b: [Qwen/Qwen3.6-35B-A3B, null, 2048, 40, 16, 2, null,
+              {model_type: qwen3_5_moe, architectures: [Qwen3_5MoeForConditionalGeneration],
+               linear_num_value_heads: 32, num_experts: 256, num_experts_per_tok: 8, moe_intermediate_size: 512,
+               shared_expert_intermediate_size: 512, lora: [q_proj, k_proj, v_proj, o_proj, out_proj]}]
+
+qwen3.8:
+  licence: Apache-2.0  # the model card; Flash-Next has a licence of its own
+  default: 27b
+  lora: [q_proj, k_proj, v_proj, o_proj, gate_proj, up_proj, down_proj, out_proj]
+  config:
+    {model_type: qwen3_5, architectures: [Qwen3_5ForConditionalGeneration], vocab_size: 248320,
+     max_position_embeddings: 262144, head_dim: 256, full_attention_interval: 4, linear_num_key_heads: 16,
+     linear_num_value_heads: 48}
+  models:
+    27b: [Qwen/Qwen3.8-27B, null, 5120, 64, 24, 4, 17408]
+    flash-next: [Qwen/Qwen3.8-Flash-Next, null, 2560, 48, 24, 2, null,
+                 {model_type: qwen4_exp, architectures: [Qwen4ExpForConditionalGeneration], num_experts: 512,
+                  num_experts_per_tok: 10, moe_intermediate_size: 640, shared_expert_intermediate_size: 640,
+                  ple_layer_ids: [2], ple_embed_dim: 2560, ngram_vocab_size_base: 20000000,
+                  lora: [q_proj, k_proj, v_proj, o_proj, out_proj], licence: null}]
 
 granite:
   licence: Apache-2.0  # the model card

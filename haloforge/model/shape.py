@@ -62,7 +62,7 @@ class ModelShape:
     """Layers that carry a state of `state_bytes` in place of keys and values: linear attention, Mamba."""
     state_bytes: int = 0
     layer_embeddings: int = 0
-    """The number of weights in per-layer embeddings, as in the small Gemma 4 models."""
+    """The number of weights in per-layer embeddings, as in the small Gemma 4 models and Qwen3.8-Flash-Next."""
     other_weights: int = 0
     """Weights that some layers have beyond the usual ones."""
     model_type: str = ""
@@ -157,6 +157,11 @@ def parse_model_shape(config: Mapping[str, Any]) -> ModelShape:
     state_layers = layer_types["linear_attention"] + layer_types["mamba"] if state_bytes else 0
     window = config.get("sliding_window") or 0
 
+    ngram_rows = len(config.get("ple_layer_ids") or ()) * config.get("ngram_vocab_size_base", 0)
+    ngram_embeddings = ngram_rows * (config.get("ple_embed_dim") or hidden)
+    other_weights = _count_gemma4_weights(config, layers, layer_types["sliding_attention"])
+    other_weights += _count_qwen3_5_weights(config, layers, state_layers)
+
     return ModelShape(
         hidden,
         layers,
@@ -173,9 +178,9 @@ def parse_model_shape(config: Mapping[str, Any]) -> ModelShape:
         window=window,
         state_layers=state_layers,
         state_bytes=state_bytes if state_layers else 0,  # a Granite without Mamba layers still names their sizes
-        layer_embeddings=layers * vocabulary * layer_embedding_width,
+        layer_embeddings=layers * vocabulary * layer_embedding_width + ngram_embeddings,
         model_type=str(config.get("model_type")),
-        other_weights=_count_gemma4_weights(config, layers, layer_types["sliding_attention"]),
+        other_weights=other_weights,
     )
 
 
@@ -188,6 +193,22 @@ def _count_gemma4_weights(config: Mapping[str, Any], layers: int, window_layers:
     mlps = doubled + (layers if config.get("enable_moe_block") else 0)
     width = mlps * config["intermediate_size"] + layers * (config.get("hidden_size_per_layer_input") or 0)
     return int(config["hidden_size"] * (2 * (layers - window_layers) * wider_heads + 3 * width))
+
+
+def _count_qwen3_5_weights(config: Mapping[str, Any], layers: int, state_layers: int) -> int:
+    """Count what Qwen3.5 and its successors add: wider linear attention, gates on attention, and a shared expert."""
+    if not str(config.get("model_type")).startswith(("qwen3_5", "qwen4_exp")):
+        return 0
+    head_dim = config.get("head_dim", 256)
+    queries = config["num_attention_heads"] * head_dim
+    usual_width = 2 * (queries + config.get("num_key_value_heads", 0) * head_dim)
+
+    linear_keys = config.get("linear_num_key_heads", 16) * config.get("linear_key_head_dim", 128)
+    linear_values = config.get("linear_num_value_heads", 32) * config.get("linear_value_head_dim", 128)
+    width = state_layers * (2 * linear_keys + 3 * linear_values - usual_width)
+    width += (layers - state_layers) * queries
+    width += layers * 3 * config.get("shared_expert_intermediate_size", 0)
+    return int(config["hidden_size"] * width)
 
 
 def _count_layer_types(config: Mapping[str, Any], layers: int) -> Counter[str]:

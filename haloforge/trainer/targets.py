@@ -30,8 +30,8 @@ _IN_LAYER = re.compile(r"(.+?)\.(\d+)\.(.+)")
 _WEIGHT = re.compile(r"\.(weight|qweight|weight_packed)$")
 _EXPERTS = re.compile(r"\bexperts?\b|\brouter\b|moe")
 _ATTENTION = re.compile(r"attn|attention")
-_UNSUPPORTED = re.compile(r"(in_proj\w*|kv_b_proj)$")
-"""Matches layers whose adapter vLLM splits differently, or does not apply to every token (DeepSeek's attention)."""
+_UNSUPPORTED = re.compile(r"(in_proj\w*|kv_b_proj|index_qk_proj|hyper_connection\.\w+)$")
+"""Matches layers that vLLM splits or fuses differently, or whose adapter it does not apply to every token."""
 
 ConfigT = TypeVar("ConfigT", RaftConfig, SftConfig)
 Shapes = Mapping[str, list[int]]

@@ -18,7 +18,8 @@ import pytest
 
 from haloforge.config.blocks import ModelBlock
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Form, SampleRequest, Task, TrainingExample
+from haloforge.core.records import Form, SampleRequest, Task, TrainingExample, Turn
+from haloforge.engine.launch import build_cpu_arguments
 from haloforge.engine.settings import EngineSettings, serves_adapters
 from haloforge.engine.sync_check import check_sync
 from haloforge.export import job, judging, llama_cpp
@@ -196,6 +197,10 @@ def test_vllm_serves_the_update_and_gives_the_answer(family, request):
     on_gpu, on_cpu = (serves_adapters("lora", family.base, on_gpu=gpu) for gpu in (True, False))
     assert family.support.sync == ("adapter" if on_cpu else "merged on a CPU" if on_gpu else "merged")
     needs = family.support.cpu_needs
+    if "a GPU" in needs:
+        with pytest.raises(BadInput, match="only on a GPU"):
+            build_cpu_arguments(EngineSettings(str(family.merged)))
+        return
     lacks_torchvision = "torchvision" in needs and importlib.util.find_spec("torchvision") is None
     model = family.base if on_cpu else family.merged
     engine = EngineSettings(

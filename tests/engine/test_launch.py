@@ -17,6 +17,7 @@ from haloforge.model.known import find_known_model
     [
         ("gemma", False, r"needs torchvision .* pip install --no-deps torchvision==\d"),
         ("qwen3.5", True, "in float32: set generation.dtype to bfloat16"),
+        ("Qwen/Qwen3.8-Flash-Next", True, "only on a GPU"),
         ("gpt-oss", True, "on a CPU with AMX|set generation.dtype to bfloat16"),
     ],
 )

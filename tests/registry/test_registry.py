@@ -29,7 +29,7 @@ from haloforge.readiness import fit
 from haloforge.registry import files
 from haloforge.registry.managers import ModelManager
 from haloforge.run.folders.output import resolve_config
-from tests.support.architectures import MODELS
+from tests.support.architectures import INDEXER, MODELS
 from tests.support.hub import hub
 from tests.support.hub_uploads import TOKEN, uploads
 from tests.support.paths import ROOT
@@ -68,6 +68,20 @@ def test_the_sizes_of_gemma_4_give_the_weights_that_transformers_builds(version)
     with torch.device("meta"):
         built = Gemma4ForCausalLM(Gemma4TextConfig(**sizes))
     assert model.shape.weights == pytest.approx(built.num_parameters(), rel=0.015)
+
+
+@pytest.mark.parametrize("model", [m for m in list_models() if m.family in ("qwen3.6", "qwen3.8")], ids=lambda m: m.id)
+def test_the_sizes_of_qwens_hybrid_models_give_the_weights_that_transformers_builds(model):
+    import torch
+    from transformers import AutoConfig, AutoModelForCausalLM
+
+    sizes = {key: value for key, value in model.config.items() if value is not None}
+    if model.version == "flash-next":
+        sizes |= {**INDEXER, "indexer_head_dim": 256, "eos_token_id": 0}
+    config = AutoConfig.for_model(sizes.pop("model_type") + "_text", **sizes)
+    with torch.device("meta"):
+        built = AutoModelForCausalLM.from_config(config)
+    assert model.shape.weights == pytest.approx(built.num_parameters(), rel=0.005)
 
 
 def test_the_list_says_what_the_matrix_found_but_calls_no_unusable_model_tested(capsys):

@@ -10,6 +10,11 @@ GATED_DELTA = {
     **{"linear_key_head_dim": 16, "linear_value_head_dim": 16, "linear_num_key_heads": 2, "linear_num_value_heads": 2},
 }
 EXPERTS = {"head_dim": 32, "num_experts": 4, "num_experts_per_tok": 2, "moe_intermediate_size": 32}
+INDEXER = {
+    **{"indexer_n_heads": 2, "indexer_kv_heads": 1, "indexer_head_dim": 32},
+    **{"indexer_budget": 2048, "indexer_compress_ratio": 4},
+}
+"""The part of Qwen3.8-Flash-Next that chooses which tokens to attend to."""
 GPT_OSS = {"head_dim": 32, "num_local_experts": 4, "num_experts_per_tok": 2}
 GRANITE = {
     **{"layer_types": ["attention"] * 2, "position_embedding_type": "rope", "shared_intermediate_size": 128},

@@ -7,10 +7,16 @@ import shutil
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests.support.architectures import EXPERTS, GATED_DELTA, GRANITE, VISION
+from tests.support.architectures import EXPERTS, GATED_DELTA, GRANITE, INDEXER, VISION
 
 _WINDOW = {"layer_types": ["sliding_attention", "full_attention"], "sliding_window": 64}
 _QWEN3_5_ROPE = {"rope_type": "default", "rope_theta": 1e7, "partial_rotary_factor": 0.25, "mrope_section": [2, 1, 1]}
+_QWEN3_5 = {
+    **{**GATED_DELTA, "linear_key_head_dim": 128, "linear_value_head_dim": 128, "full_attention_interval": 2},
+    **{"mtp_num_hidden_layers": 1, "rope_parameters": _QWEN3_5_ROPE},
+}
+_QWEN3_5_MOE = {**_QWEN3_5, **EXPERTS, "linear_num_value_heads": 4, "shared_expert_intermediate_size": 32}
+_QWEN3_5_VISION = {"depth": 1, "hidden_size": 32, "intermediate_size": 32, "num_heads": 2, "out_hidden_size": 64}
 _GEMMA4_VISION = {
     **{"hidden_size": 32, "num_hidden_layers": 1, "intermediate_size": 48, "num_attention_heads": 2},
     **{"num_key_value_heads": 2, "head_dim": 16},
@@ -35,10 +41,16 @@ LAYOUTS = {
     "qwen2": Layout({"tie_word_embeddings": True}),
     "qwen3": Layout({}),
     "qwen3_moe": Layout(EXPERTS),
-    "qwen3_5": Layout(
-        {**GATED_DELTA, "linear_key_head_dim": 128, "linear_value_head_dim": 128, "full_attention_interval": 2,
-         "mtp_num_hidden_layers": 1, "rope_parameters": _QWEN3_5_ROPE},
-        {"depth": 1, "hidden_size": 32, "intermediate_size": 32, "num_heads": 2, "out_hidden_size": 64},
+    "qwen3_5": Layout(_QWEN3_5, _QWEN3_5_VISION),
+    "qwen3_8": Layout(
+        {**_QWEN3_5, "linear_num_value_heads": 6, "output_gate_type": "swish"}, _QWEN3_5_VISION, "qwen3_5"
+    ),
+    "qwen3_5_moe": Layout(_QWEN3_5_MOE, _QWEN3_5_VISION),
+    "qwen4_exp": Layout(
+        {**_QWEN3_5_MOE, **INDEXER, "output_gate_type": "sigmoid", "hc_count": 4,
+         "hc_lowrank": 32, "ple_layer_ids": [1], "heads_per_ngram": 1, "ngram_vocab_size_base": 1000,
+         "split_ngram_parts": 2},
+        _QWEN3_5_VISION,
     ),
     "llama": Layout({}),
     "smollm3": Layout({"num_hidden_layers": 4}),  # every fourth layer has no rotary embedding
@@ -94,7 +106,9 @@ def build_published_model(folder: Path, family: str, tokenizer: Any) -> Path:
     tokenizer.save_pretrained(folder)
     (folder / "LICENSE").write_text("The terms of use.\n")
     weights = {name: tensor.clone() for name, tensor in load_file(folder / "model.safetensors").items()}
-    if family == "qwen3_5":
+    if family in ("qwen3_5_moe", "qwen4_exp"):
+        _fuse_experts(weights)
+    if text.get("mtp_num_hidden_layers"):
         weights |= _make_draft_layer(weights)
         weights |= {name: tensor.float() for name, tensor in weights.items() if name.endswith("A_log")}
     if family == "gpt_oss":
@@ -106,12 +120,26 @@ def build_published_model(folder: Path, family: str, tokenizer: Any) -> Path:
 
 
 def _restore_published_keys(file: Path, text: dict[str, Any]) -> None:
-    """Write back the keys of Granite 4 and Gemma 4 that transformers has renamed since they were published."""
+    """Write back the keys of Granite 4, Gemma 4 and Qwen3.8 that transformers has renamed since they were published."""
     config = json.loads(file.read_text())
     part = config.get("text_config", config)
     part.pop("per_layer_config", None)
     part |= {key: text[key] for key in ("layer_types", "global_head_dim", "num_global_key_value_heads") if key in text}
     file.write_text(json.dumps(config))
+
+
+def _fuse_experts(weights: dict[str, Any]) -> None:
+    """Stack a layer's experts into two tensors, as Qwen3.6 is published. transformers saves each expert by itself."""
+    import torch
+
+    def stack(layer: str, projection: str) -> Any:
+        names = [f"{layer}.{expert}.{projection}.weight" for expert in range(EXPERTS["num_experts"])]
+        return torch.stack([weights.pop(name) for name in names])
+
+    first_expert = ".0.down_proj.weight"
+    for layer in [name.removesuffix(first_expert) for name in weights if name.endswith(first_expert)]:
+        weights[f"{layer}.gate_up_proj"] = torch.cat([stack(layer, "gate_proj"), stack(layer, "up_proj")], dim=1)
+        weights[f"{layer}.down_proj"] = stack(layer, "down_proj")
 
 
 def _make_draft_layer(weights: dict[str, Any]) -> dict[str, Any]:
@@ -122,7 +150,16 @@ def _make_draft_layer(weights: dict[str, Any]) -> dict[str, Any]:
     draft = {name.replace(last, "mtp.layers.0."): one.clone() for name, one in weights.items() if name.startswith(last)}
     for norm in ("norm", "pre_fc_norm_embedding", "pre_fc_norm_hidden"):
         draft[f"mtp.{norm}.weight"] = torch.zeros(64, dtype=torch.bfloat16)
-    return draft | {"mtp.fc.weight": torch.zeros(64, 128, dtype=torch.bfloat16)}
+
+    mixer = {name: one.clone() for name, one in weights.items() if ".hyper_connection_mixer." in name}
+    if not mixer:
+        return draft | {"mtp.fc.weight": torch.zeros(64, 128, dtype=torch.bfloat16)}
+
+    # Qwen3.8-Flash-Next has four residual streams, and mixes them in place of a last norm.
+    del draft["mtp.norm.weight"]
+    draft["mtp.pre_fc_norm_hidden.weight"] = torch.zeros(4 * 64, dtype=torch.bfloat16)
+    draft |= {f"mtp.fc_{part}.weight": torch.zeros(64, 64, dtype=torch.bfloat16) for part in ("embedding", "hidden")}
+    return draft | {name.replace("model.language_model.", "mtp."): one for name, one in mixer.items()}
 
 
 def _quantise_experts(weights: dict[str, Any], config: Path) -> None:

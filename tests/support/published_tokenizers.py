@@ -32,6 +32,9 @@ RECIPES = {
     "qwen3": Recipe("qwen2", "qwen3", "<|im_end|>"),
     "qwen3_moe": Recipe("qwen2", "Qwen3-Coder", "<|im_end|>"),
     "qwen3_5": Recipe("qwen2", "Qwen3.5-4B", "<|im_end|>"),
+    "qwen3_8": Recipe("qwen2", "qwen3_8_v2", "<|im_end|>"),
+    "qwen3_5_moe": Recipe("qwen2", "qwen3_6_v2", "<|im_end|>"),
+    "qwen4_exp": Recipe("qwen2", "qwen3_8_v2", "<|im_end|>"),  # the 27B's template
     "llama": Recipe("gpt-2", "meta-llama-Llama-3.1-8B-Instruct", "<|eot_id|>", bos="<|begin_of_text|>"),
     "smollm3": Recipe("gpt-2", "HuggingFaceTB-SmolLM3-3B", "<|im_end|>"),
     "mistral": _MISTRAL,
@@ -80,7 +83,7 @@ def build_published_tokenizer(folder: Path, family: str, llama_cpp: Path, corpus
     tokenizer.eos_token, tokenizer.bos_token, tokenizer.chat_template = eos or end, bos, template
     if family.startswith(("gemma", "mi")):
         tokenizer.add_bos_token = True
-    if family in ("qwen3", "qwen3_5", "smollm3"):
+    if family in ("qwen3", "qwen3_5", "qwen3_8", "qwen3_5_moe", "qwen4_exp", "smollm3"):
         tokenizer.add_tokens(["<think>", "</think>"])
     return tokenizer
 

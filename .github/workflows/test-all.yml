@@ -24,7 +24,7 @@ jobs:
       - name: Install system packages
         run: |
           apt-get update -q
-          apt-get install -y -q --no-install-recommends ca-certificates curl git make python3 python3-venv \
+          apt-get install -y -q --no-install-recommends bzip2 ca-certificates curl git make python3 python3-venv \
             chromium iproute2 munge openssh-server procps slurm-wlm
       - uses: actions/checkout@v4
         with:
@@ -34,6 +34,17 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           make setup
           toolbox/install-tools.sh --languages
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.part == 'public-models' || matrix.part == 'families'
+        with:
+          init-shell: none
+      # In one environment, Ollama would load llama.cpp's libraries and crash.
+      - name: Install Ollama and llama.cpp
+        if: matrix.part == 'public-models' || matrix.part == 'families'
+        run: |
+          micromamba create -y -p /opt/ollama -c conda-forge 'ollama=0.24.0=cpu*'
+          micromamba create -y -p /opt/llama.cpp -c conda-forge 'llama.cpp=9222=cpu*'
+          ln -s /opt/ollama/bin/ollama /opt/llama.cpp/bin/llama-server /usr/local/bin/
       - name: Build the test data
         run: |
           make test-data

@@ -22,7 +22,8 @@ from haloforge.judge.tasks.image_files import read_image
 from haloforge.judge.tasks.messages import format_server_messages
 from haloforge.judge.tasks.plain import format_calls
 from haloforge.model.infill_cutting import cut_middle
-from haloforge.model.rendering import PLAIN_STOP, build_conversation, format_plain_prompt
+from haloforge.model.plain_format import PLAIN_STOP
+from haloforge.model.rendering import build_conversation, format_plain_prompt
 from haloforge.model.server.client import Client
 from haloforge.model.server.quirks import MIN_TOKEN_LIMIT
 from haloforge.model.server.replies import CUT_OFF, EMPTY, TOO_LONG, Reply

@@ -13,7 +13,7 @@ from haloforge.export.chat_template import embed_prompt_settings
 from haloforge.export.source import ExportSource
 from haloforge.hardware.formats import BYTES_PER_WEIGHT
 from haloforge.model.metadata import count_parameters, read_config
-from haloforge.model.prompt_format import record_prompt_format
+from haloforge.model.prompt_format import read_chat_template, record_prompt_format
 from haloforge.model.rendering import load_tokenizer
 from haloforge.run.reports.model_card import write_card
 from haloforge.trainer.merging import merge_adapter, write_stop_tokens
@@ -59,11 +59,10 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
     else:
         shutil.copytree(base, out, ignore=shutil.ignore_patterns(".*", "update_report.json"), dirs_exist_ok=True)
 
-    model_config = source.config.model
-    system_prompt = source.config.generation.system_prompt
-    record_prompt_format(out, source.config)
-    write_stop_tokens(out, model_config.trust_remote_code)
-    embed_prompt_settings(out, model_config.chat_template_kwargs, system_prompt, model_config.trust_remote_code)
+    learnt_conversations = source.has_learnt_conversations
+    record_prompt_format(out, source.config, texts_only=not learnt_conversations and not read_chat_template(out))
+    write_stop_tokens(out, source.config.model.trust_remote_code)
+    embed_prompt_settings(out, source.config, learnt_conversations)
 
     statistics = source.run.statistics if source.run else None
     # A copied model keeps its own card, which names its base model.

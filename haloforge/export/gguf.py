@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import importlib.util
+import json
 import logging
 import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.export import llama_cpp
 from haloforge.export.programs import explain_failure, run_program
 from haloforge.model.metadata import read_config
+from haloforge.model.rendering import find_end_token_id, load_tokenizer, render_prompt
 
 log = logging.getLogger("haloforge")
 
@@ -28,6 +30,14 @@ settings.model.path, settings.n_ctx, settings.n_parallel, settings.warmup = sys.
 settings.cpuparams.n_threads = 1
 reply = xllamacpp.Server(settings).handle_completions({"prompt": [1], "max_tokens": 1, "grammar": 'root ::= "a"'})
 sys.exit(0 if "choices" in reply else str(reply))
+"""
+_SET_METADATA = """
+import gguf, json, sys
+reader = gguf.GGUFReader(sys.argv[1], "r+")
+for key, value in json.loads(sys.argv[2]).items():
+    if key in reader.fields:
+        reader.fields[key].parts[-1][0] = value
+reader.data.flush()
 """
 
 
@@ -69,12 +79,37 @@ def has_4_bit_experts(model: Path) -> bool:
 def convert_model(model: Path, target: Path, converter: Path) -> None:
     """Write a full model as the f16 file `target`."""
     command = (sys.executable, converter / llama_cpp.CONVERTER, model, "--outfile", target, "--outtype", "f16")
-    process = run_program(*command, env={**os.environ, "PYTHONPATH": str(converter / "gguf-py")})
+    environment = {**os.environ, "PYTHONPATH": str(converter / "gguf-py")}
+    process = run_program(*command, env=environment)
     if process.returncode or not target.is_file():
         cause = explain_failure(process)
         if "pre-tokenizer was not recognized" in cause:
             raise RunStopped("llama.cpp does not know this model's tokenizer, so there is no GGUF of it")
         raise RunStopped(f"llama.cpp's converter cannot read this model: {cause}")
+
+    changes = _list_token_changes(model)
+    if changes:
+        process = run_program(sys.executable, "-c", _SET_METADATA, target, json.dumps(changes), env=environment)
+        if process.returncode:
+            raise RunStopped(f"the special tokens of {target.name} cannot be set: {explain_failure(process)}")
+
+
+def _list_token_changes(model: Path) -> dict[str, int]:
+    """Return the metadata that makes llama.cpp begin a prompt and end an answer as training did."""
+    tokenizer: Any = load_tokenizer(model)
+    if not tokenizer.chat_template:
+        return {}
+    changes = {}
+
+    # llama.cpp would put the tokenizer's BOS before every prompt, even if the chat template has none.
+    if tokenizer.encode("x")[0] == tokenizer.bos_token_id != render_prompt(tokenizer, "x")[0]:
+        changes["tokenizer.ggml.add_bos_token"] = 0
+
+    # It stops only at EOS, and at tokens whose names it knows. A template that writes EOS needs the real one.
+    end_token_id = find_end_token_id(tokenizer)
+    if end_token_id != tokenizer.eos_token_id and "eos_token" not in str(tokenizer.chat_template):
+        changes["tokenizer.ggml.eos_token_id"] = end_token_id
+    return changes
 
 
 def quantise(source: Path, target: Path, kind: str, quantiser: Sequence[str]) -> None:

@@ -18,6 +18,8 @@ from haloforge.export import full_model, gguf, judging, onnx
 from haloforge.export.licences import copy_licences
 from haloforge.export.modelfile import build_modelfile
 from haloforge.export.source import ExportSource, choose_output_folder, find_source
+from haloforge.model.plain_format import PLAIN_STOP, is_plain
+from haloforge.model.prompt_format import read_chat_template
 from haloforge.model.vision import count_max_images
 from haloforge.run.reports.tables import format_share
 from haloforge.stats.comparison import compare_outcomes
@@ -89,6 +91,7 @@ def export_model(
     if form == "onnx":
         onnx.require_tools()
     source.start.fetch_weights()
+    _warn_of_stop_strings(source)
 
     if form == "merged":
         full_model.write_full_model(source, out, dtype)
@@ -138,6 +141,20 @@ def _resolve_quantisation(source: ExportSource, form: str, requested: str | None
     return quantize
 
 
+def _warn_of_stop_strings(source: ExportSource) -> None:
+    """Warn if sampled answers could end at a string. The model may then never have learnt to end with a token."""
+    stop = list(source.config.generation.stop)
+    if source.run and source.has_learnt_conversations:
+        template = source.config.model.chat_template or read_chat_template(Path(source.start.base_dir))
+        stop += [PLAIN_STOP] if is_plain(template) else []
+    if stop:
+        log.warning(
+            "answers of this model may end only at the stop strings %s, which no format stores but Ollama's Modelfile: "
+            "in other runtimes, send them as `stop` with each request",
+            json.dumps(stop, ensure_ascii=False),
+        )
+
+
 class _GgufFiles:
     """Creates, test-loads and evaluates quantisations of one model. They stay beside the f16 file until one is kept."""
 
@@ -168,7 +185,8 @@ class _GgufFiles:
         file = self._out / f"{self.source.name}-{kind}.gguf"
         self._files[kind] = Path(shutil.move(self._make(kind), file))
         copy_licences(Path(self.source.start.base_dir), self._out)
-        modelfile = build_modelfile(self._model, file.name, self.source.config.model.template_variables)
+        config = self.source.config
+        modelfile = build_modelfile(self._model, file.name, config.model.template_variables, config.generation.stop)
         (self._out / "Modelfile").write_text(modelfile, encoding="utf-8")
         return self._load(kind)
 

@@ -30,6 +30,7 @@ log = logging.getLogger("haloforge")
 
 VERSION = "2026.10.11549"
 """xllamacpp's version, whose last part is the number of llama.cpp's release."""
+RELEASE = "b" + VERSION.rpartition(".")[2]
 PACKAGE = f"xllamacpp=={VERSION}"
 CONVERTER = "convert_hf_to_gguf.py"
 SOURCE_PARTS = (CONVERTER, "conversion/", "gguf-py/", "LICENSE", "src/llama-", "include/", "ggml/include/")

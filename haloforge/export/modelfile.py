@@ -1,114 +1,171 @@
-"""Builds the Modelfile that Ollama needs to run an exported GGUF file.
-
-Ollama uses Go templates. We derive one by rendering the model's Jinja template with marker strings, and replacing the
-markers with Go placeholders.
-"""
+"""Builds the Modelfile with which Ollama asks an exported model as it was trained, or warns that it cannot."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from functools import partial
+import logging
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from jinja2 import TemplateError
-
-from haloforge.export.tool_template import convert_tool_template, quote_for_go
+from haloforge.core.errors import BadInput
+from haloforge.core.records import Turn
+from haloforge.export import go_template
+from haloforge.export.llama_cpp import RELEASE
+from haloforge.export.transitions import MARK, TOOL, find_transitions, mark_date
 from haloforge.model.infill import InfillFormat, find_infill_format, find_infill_tokens
-from haloforge.model.metadata import read_context_length
-from haloforge.model.rendering import find_stop_token_ids, load_tokenizer
+from haloforge.model.metadata import read_config, read_context_length, read_text_config
+from haloforge.model.rendering import find_stop_strings, find_stop_token_ids, format_conversation, load_tokenizer
+
+log = logging.getLogger("haloforge")
 
 OLLAMA_CONTEXT = 16_384
 """The context length to set, if the model supports it. Ollama's default is only 4096 tokens."""
-_DATE = "haloforge-date"
-"""A marker for today's date in a rendered template. It becomes Ollama's `{{ currentDate }}`."""
+_QUESTION = [Turn("user", "x")]
+_TAKES_THOUGHTS = re.compile(r"reasoning_content|\bthinking\b")
 
 
-def build_modelfile(model: Path, file: str, template: Mapping[str, Any]) -> str:
-    """Return a Modelfile with the model's template, default system prompt and stop words, and a long context."""
-    tokenizer = load_tokenizer(model, template=template)
-    lines = [f"FROM ./{file}"]
-    go_template, system = convert_template(tokenizer) if tokenizer.chat_template else ("", "")
-    if '"""' in system or system.endswith('"'):  # these quotes cannot be escaped in a Modelfile
-        go_template = _put_default_into_template(go_template, "{{ " + quote_for_go(system) + " }}")
-        system = ""
+@dataclass
+class _Chat:
+    """How Ollama holds a conversation with a model."""
 
-    if infill := _find_suffix_format(tokenizer):
-        # Ollama prefers a template with `.Suffix` to the one in the GGUF file, so this one must keep the tool calls.
-        has_tools = "tools" in str(tokenizer.chat_template)
-        tool_template = convert_tool_template(partial(_render, tokenizer)) if has_tools else None
-        if tool_template:
-            go_template = tool_template.replace(_DATE, "{{ currentDate }}")
-            system = ""
-        elif has_tools and not find_infill_format(tokenizer):
-            infill = None
+    template: str = ""
+    system: str = ""
+    """The default system prompt."""
+    renderer: str = ""
+    parser: str = ""
+    """The names of Ollama's own code for a family, where a template cannot write its prompts or read its answers."""
+    limits: list[str] = field(default_factory=list)
+    """What it cannot do as in training."""
+
+
+def build_modelfile(model: Path, file: str, template: Mapping[str, Any], stop: Sequence[str] = ()) -> str:
+    """Return a Modelfile with the model's template, default system prompt and stop words, and a long context.
+
+    Args:
+        template: the variables of the chat template.
+        stop: the stop strings of the training.
+    """
+    variables = {**template, "strftime_now": mark_date}
+    tokenizer = load_tokenizer(model, template=variables)
+    chat = _convert_chat(model, tokenizer, variables) if tokenizer.chat_template else _Chat()
+    _warn_of_limits(model, chat)
+
+    infill = _find_suffix_format(tokenizer, chat)
     if infill:
         infill_template = infill.join("{{ .Prompt }}", "{{ .Suffix }}")
-        chat_template = go_template or "{{ .Prompt }}"
-        go_template = "{{ if .Suffix }}" + infill_template + "{{ else }}" + chat_template + "{{ end }}"
+        chat_template = chat.template or "{{ .Prompt }}"
+        chat.template = "{{ if .Suffix }}" + infill_template + "{{ else }}" + chat_template + "{{ end }}"
 
-    if go_template:
-        lines.append(f'TEMPLATE """{go_template}"""')
-    if system:
-        lines.append(f'SYSTEM """{system}"""')
-    stops = [tokenizer.decode([token]) for token in find_stop_token_ids(tokenizer, model)]
-    lines += [f'PARAMETER stop "{stop}"' for stop in stops if stop and '"' not in stop]
+    lines = [f"FROM ./{file}"]
+    if chat.template:
+        lines.append(f'TEMPLATE """{chat.template}{go_template.write_definitions(chat.template)}"""')
+    if chat.system:
+        lines.append(f'SYSTEM """{chat.system}"""')
+    if chat.renderer:
+        lines.append(f"RENDERER {chat.renderer}")
+    if chat.parser:
+        lines.append(f"PARSER {chat.parser}")
+
+    stop_tokens = [tokenizer.decode([token]) for token in find_stop_token_ids(tokenizer, model)]
+    for text in filter(_can_quote, [*stop_tokens, *find_stop_strings(tokenizer), *stop]):
+        quotes = '"""' if "\n" in text or '"' in text else '"'
+        lines.append(f"PARAMETER stop {quotes}{text}{quotes}")
     context = read_context_length(model) or OLLAMA_CONTEXT
     lines.append(f"PARAMETER num_ctx {min(context, OLLAMA_CONTEXT)}")
     return "\n".join(lines) + "\n"
 
 
-def _find_suffix_format(tokenizer: Any) -> InfillFormat | None:
+def _convert_chat(model: Path, tokenizer: Any, variables: Mapping[str, Any]) -> _Chat:
+    jinja = str(tokenizer.get_chat_template())
+    prompt = format_conversation(tokenizer, _QUESTION)
+    thinks = "think>" in jinja and not prompt.rstrip().endswith("</think>")
+    transitions = find_transitions(tokenizer, thinks)
+    chat = _Chat(go_template.write_conversation(transitions), transitions.find_default_system_prompt())
+
+    # A request with `think: false` gets the prompt that turns reasoning off, if the template has one.
+    if thinks and "enable_thinking" in jinja:
+        without_thoughts = load_tokenizer(model, template={**variables, "enable_thinking": False})
+        other = find_transitions(without_thoughts, thinks)
+        if other.texts != transitions.texts:
+            other_template = go_template.write_conversation(other)
+            chat.template = go_template.choose("and .IsThinkSet (not .Think)", other_template, chat.template)
+        if other.find_default_system_prompt() != chat.system:
+            chat.system = ""
+    chat.template = go_template.declare_tags(transitions, thinks) + chat.template
+
+    # The template has the default system prompt too, so it needs no line of its own that might garble it.
+    is_system_lost = bool(chat.system) and (MARK in chat.system or not _can_quote(chat.system))
+    if is_system_lost:
+        chat.system = ""
+    if transitions.has_xml_calls:
+        chat.parser = "qwen3.5" if thinks else "qwen3-coder"
+
+    prompt_with_tools = _format_with_tools(tokenizer)
+    if "<|turn>model\n" in prompt:
+        chat.renderer = "gemma4-large" if prompt.endswith("<channel|>") else "gemma4-small"
+        chat.parser = "gemma4" if "<|think|>" in prompt else "gemma4-no-thinking"
+    elif "<tools>\n<function>\n<name>" in prompt_with_tools and "think>" not in jinja:
+        chat.renderer = "qwen3-coder"
+        chat.parser = "qwen3-coder"
+    if chat.renderer:
+        chat.limits.append("write prompts with tools exactly as in training")
+        if is_system_lost:
+            log.warning("a Modelfile cannot hold the quotes in this system prompt: send it to Ollama with each request")
+        return chat
+
+    if not transitions.covers_chats:
+        chat.limits.append("write a conversation as in training")
+    if prompt_with_tools != prompt and not transitions.call:
+        chat.limits.append("offer it tools")
+    is_harmony = "<|channel|>" in jinja  # Ollama knows this format of gpt-oss
+    if _TAKES_THOUGHTS.search(jinja) and "think>" not in jinja and not is_harmony:
+        chat.limits.append("separate its thought from its answer")
+    return chat
+
+
+def _format_with_tools(tokenizer: Any) -> str:
+    try:
+        return format_conversation(tokenizer, _QUESTION, schemas=[TOOL])
+    except (BadInput, TypeError):  # the template expects more of a schema
+        return ""
+
+
+def _warn_of_limits(model: Path, chat: _Chat) -> None:
+    model_type = str(read_config(model).get("model_type"))
+    if model_type.startswith("qwen3_5") and read_text_config(model).get("mtp_num_hidden_layers"):
+        log.warning("Ollama 0.24 cannot load this model's layer for multi-token prediction: use Ollama 0.30 or later")
+    if model_type.startswith("qwen4_exp"):
+        log.warning("Ollama 0.24 cannot load this architecture: use the server of llama.cpp %s or later", RELEASE)
+
+    if model_type == "gemma4":
+        differing = "prompts with tools" if chat.renderer else "all prompts"
+        log.warning(
+            "every version of Ollama asks a Gemma 4 in its own way, so %s may differ from training's. llama.cpp's "
+            "server reads the template in the GGUF file",
+            differing,
+        )
+    elif chat.limits:
+        log.warning(
+            "with this model's chat template, Ollama before 0.30 cannot %s. Use llama.cpp's server, or Ollama 0.30 or "
+            "later with only the Modelfile's FROM and PARAMETER lines: both then read the template in the GGUF file",
+            " or ".join(chat.limits),
+        )
+
+
+def _find_suffix_format(tokenizer: Any, chat: _Chat) -> InfillFormat | None:
     """Return the fill-in-the-middle format for requests with a `suffix`, even for a chat model with the FIM tokens.
 
-    A reasoning model gets none, because Ollama would then no longer separate its reasoning from its answer.
+    A chat model gets none if Ollama would parse the code as an answer. Nor does it if our template has limits, because
+    Ollama 0.30 prefers a template with `.Suffix` to the one in the GGUF file.
     """
     is_reasoning_model = "think" in str(tokenizer.chat_template)
-    return find_infill_format(tokenizer) if is_reasoning_model else find_infill_tokens(tokenizer)
+    if is_reasoning_model or chat.parser or chat.limits:
+        return find_infill_format(tokenizer)
+    return find_infill_tokens(tokenizer)
 
 
-def _render(tokenizer: Any, messages: list[dict[str, Any]], ask: bool = True, tools: Any = None) -> str:
-    """Render the model's chat template, without the BOS token if llama.cpp will add that itself."""
-    options = {"tokenize": False, "add_generation_prompt": ask, "tools": tools, "strftime_now": lambda _: _DATE}
-    bos_token = tokenizer.bos_token if tokenizer.encode("a")[0] == tokenizer.bos_token_id else ""
-    return str(tokenizer.apply_chat_template(messages, **options)).removeprefix(bos_token)
-
-
-def convert_template(tokenizer: Any) -> tuple[str, str]:
-    """Return the chat template for one question as a Go template, and the model's default system prompt."""
-    system = "haloforge-system"
-    user = "haloforge-user"
-    answer = "haloforge-answer"
-
-    def render(*turns: tuple[str, str], ask: bool = True) -> str:
-        messages = [{"role": role, "content": content} for role, content in turns]
-        return _render(tokenizer, messages, ask).replace(_DATE, "{{ currentDate }}")
-
-    without_system = render(("user", user))
-    go_template = without_system.replace(user, "{{ .Prompt }}")
-    default_system = ""
-    try:
-        with_system = render(("system", system), ("user", user))
-    except TemplateError:  # some templates refuse a system prompt
-        with_system = ""
-
-    # Comparing the two renderings shows what the template does without a system prompt.
-    before, marker, after = with_system.partition(system)
-    inserts_default = without_system.startswith(before) and without_system.removeprefix(before).endswith(after)
-    omits_system_turn = after.endswith(without_system)
-    if marker and inserts_default:
-        default_system = without_system[len(before) : len(without_system) - len(after)]
-        go_template = f"{before}{{{{ .System }}}}{after}".replace(user, "{{ .Prompt }}")
-    elif marker and omits_system_turn:
-        between = after.removesuffix(without_system)
-        go_template = f"{{{{ if .System }}}}{before}{{{{ .System }}}}{between}{{{{ end }}}}{go_template}"
-    if "{{ currentDate }}" in default_system:  # Ollama does not expand placeholders in a SYSTEM line
-        go_template = _put_default_into_template(go_template, default_system)
-        default_system = ""
-
-    answer_end = render(("user", user), ("assistant", answer), ask=False).partition(answer)[2]
-    return f"{go_template}{{{{ .Response }}}}{answer_end}", default_system
-
-
-def _put_default_into_template(go_template: str, default: str) -> str:
-    return go_template.replace("{{ .System }}", "{{ if .System }}{{ .System }}{{ else }}" + default + "{{ end }}")
+def _can_quote(text: str) -> bool:
+    """Whether a Modelfile can hold this text, since it has no way to escape quotes."""
+    return bool(text) and '"""' not in text and not text.startswith('"') and not text.endswith('"')

@@ -22,7 +22,7 @@ from haloforge.judge.verifiers.reward_digest import TRL_FORM
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_json_object
 from haloforge.model.project_form import apply_form, decide_form
-from haloforge.model.prompt_format import inherit_prompt_format
+from haloforge.model.prompt_format import inherit_prompt_format, read_prompt_format, was_trained
 from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
 from haloforge.run.folders.sft import STATISTICS
@@ -56,6 +56,13 @@ class ExportSource:
     """The trained model's outcomes before the export, if the tasks are its run's."""
     floor: float | None = None
     """With those outcomes, the reward that the run counts for an abstention."""
+
+    @property
+    def has_learnt_conversations(self) -> bool:
+        """False for a published model, and for one that was trained to continue texts or to fill in the middle."""
+        if self.config.generation.project_form == "infill":
+            return False
+        return was_trained(self.start) and not read_prompt_format(self.start).texts_only
 
     @property
     def trained_for(self) -> str | None:

@@ -178,7 +178,7 @@ async def _train_on_ray(
             log.info("continuing from %s", resumed)
 
         def on_checkpoint(arrived: Path) -> None:
-            record_prompt_format(arrived, config)
+            record_prompt_format(arrived, config, prepared.has_texts_only)
             folder.on_checkpoint(arrived, config.training.save_total_limit)
             log.info("checkpoint: %s", arrived)
 
@@ -207,7 +207,7 @@ async def _train_on_ray(
                 is_hung=watch.has_stalled,
             )
 
-    record_prompt_format(folder.final_model, config)
+    record_prompt_format(folder.final_model, config, prepared.has_texts_only)
     make_portable(folder.final_model, Path(start.base_dir), folder.path.name)
     if report.cut_short:
         mark_as_cut_short(folder.final_model, report.update.optimizer_steps)

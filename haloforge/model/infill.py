@@ -5,6 +5,8 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 
+from haloforge.model.plain_format import is_plain
+
 if TYPE_CHECKING:
     from transformers import PreTrainedTokenizerBase
 
@@ -47,7 +49,7 @@ def find_infill_format(tokenizer: PreTrainedTokenizerBase) -> InfillFormat | Non
     Qwen's base models have a chat template too. They are recognised because their EOS is not its end-of-turn token.
     """
     template = str(tokenizer.chat_template or "")
-    is_base = not template or ("<|im_end|>" in template and tokenizer.eos_token != "<|im_end|>")
+    is_base = is_plain(template) or ("<|im_end|>" in template and tokenizer.eos_token != "<|im_end|>")
     return find_infill_tokens(tokenizer) if is_base else None
 
 

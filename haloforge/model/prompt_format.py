@@ -22,6 +22,7 @@ from haloforge.core.files import write_text
 from haloforge.core.sealing import seal_secrets, unseal_secrets
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.metadata import read_json_object
+from haloforge.model.project_form import RECORD_FILE as FORM_FILE
 from haloforge.model.project_form import ConfigT, record_form
 
 log = logging.getLogger("haloforge")
@@ -38,6 +39,8 @@ class PromptFormat:
     chat_template_kwargs: dict[str, Any] = field(default_factory=dict)
     chat_template: str | None = None
     """An adapter's template, if it differs from its base's."""
+    texts_only: bool = False
+    """Whether the model has learnt to continue texts, and no conversations."""
 
 
 def inherit_prompt_format(config: ConfigT, start: StartPoint) -> ConfigT:
@@ -78,7 +81,13 @@ def read_prompt_format(start: StartPoint) -> PromptFormat:
     return replace(recorded, chat_template=template if has_own_template else None, chat_template_kwargs=variables)
 
 
-def record_prompt_format(model: Path, config: RaftConfig | SftConfig) -> None:
+def was_trained(start: StartPoint) -> bool:
+    """Whether this is the result of a training, as opposed to a published model."""
+    model = start.folders[-1].resolve()
+    return bool(start.adapter_dir or (model / FORM_FILE).exists() or _TRAINED_MODEL.fullmatch(model.name))
+
+
+def record_prompt_format(model: Path, config: RaftConfig | SftConfig, texts_only: bool = False) -> None:
     """Write the format into the folder of a model that was just trained with these settings."""
     record_form(model, config.generation.project_form)
     if config.model.chat_template:
@@ -88,6 +97,8 @@ def record_prompt_format(model: Path, config: RaftConfig | SftConfig) -> None:
         "system_prompt": config.generation.system_prompt,
         "chat_template_kwargs": config.model.model_dump(mode="json")["chat_template_kwargs"],
     }
+    if texts_only:
+        record["texts_only"] = True
     if any(record.values()):
         write_text(model / RECORD_FILE, format_json(seal_secrets(record, keep=True)) + "\n")
     else:
@@ -116,7 +127,7 @@ def _read_record(model: Path) -> PromptFormat:
             f"{model / RECORD_FILE} is damaged; expected system_prompt and chat_template_kwargs. Copy it again, or "
             "delete it and give these settings yourself"
         )
-    return PromptFormat(system_prompt, variables)
+    return PromptFormat(system_prompt, variables, texts_only=bool(record.get("texts_only")))
 
 
 def _read_settings_of_training(model: Path) -> PromptFormat:

@@ -35,13 +35,10 @@ from haloforge.core.records import NO_TOOL_USE, Form, Task, ToolCall, ToolUse, T
 from haloforge.judge.tasks.messages import format_messages
 from haloforge.model.infill import find_infill_format, find_infill_tokens, list_middle_ends
 from haloforge.model.metadata import read_config, read_json_object
+from haloforge.model.plain_format import PLAIN_STOP, PLAIN_TEMPLATE, PLAIN_TURNS, is_plain
 
 if TYPE_CHECKING:
     from transformers import PreTrainedTokenizerBase
-
-PLAIN_TASK = "### Task\n"
-PLAIN_ANSWER = "\n### Answer\n"
-PLAIN_STOP = "\n### Task"
 
 _BATCH_PROMPTS = 256
 _PROBE = "haloforge-probe-7c1f"
@@ -303,21 +300,14 @@ def format_plain_prompt(turns: Sequence[Turn]) -> str:
 def _format_plain(turn: Turn) -> str:
     if turn.calls:
         raise BadInput("the conversation has tool calls, which need a model with a chat template")
-    if turn.role == "system":
-        return f"{turn.text}\n\n"
-    return f"{turn.text}\n" if turn.role == "assistant" else PLAIN_TASK + turn.text + PLAIN_ANSWER
+    before, after = PLAIN_TURNS.get(turn.role, PLAIN_TURNS["user"])
+    return before + turn.text + after
 
 
 def build_plain_template(tokenizer: PreTrainedTokenizerBase) -> str:
     """Return the plain form as a Jinja chat template, for runtimes that can only prompt through a template."""
     has_bos = _encode_opening(tokenizer, "x")[:1] == [tokenizer.bos_token_id]
-    template = "{{ bos_token }}" if has_bos else ""
-    template += "{% for message in messages %}"
-    for role in ("system", "user", "assistant"):
-        before, _, after = _format_plain(Turn(role, _PROBE)).partition(_PROBE)
-        text = f"{json.dumps(before)} + message['content'] + {json.dumps(after)}"
-        template += "{% if message['role'] == '" + role + "' %}{{ " + text + " }}{% endif %}"
-    return template + "{% endfor %}"
+    return "{{ bos_token }}" + PLAIN_TEMPLATE if has_bos else PLAIN_TEMPLATE
 
 
 def render_text(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:
@@ -500,8 +490,8 @@ def find_stop_token_ids(tokenizer: PreTrainedTokenizerBase, model_dir: str | Pat
 
 
 def find_stop_strings(tokenizer: PreTrainedTokenizerBase) -> list[str]:
-    """Return the plain form's stop string, or none if the tokenizer has a chat template."""
-    return [] if tokenizer.chat_template else [PLAIN_STOP]
+    """Return the plain form's stop string, or none if the tokenizer has a chat template of its own."""
+    return [PLAIN_STOP] if is_plain(tokenizer.chat_template) else []
 
 
 def _encode(tokenizer: PreTrainedTokenizerBase, text: str) -> list[int]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from haloforge.config import ModelBlock
@@ -29,6 +30,8 @@ class ResultEncoder:
         control_tokens = [token for token in self._tokenizer.get_added_vocab() if len(token.strip()) > 1]
         self._control_start = re.compile(f"(?={'|'.join(map(re.escape, control_tokens)) or '(?!)'}).", re.S)
 
+        self.training_template: str | None = None
+        """TRL's variant of the chat template, if it is needed."""
         if not self._keeps_earlier_turns():
             self._use_training_template()
 
@@ -67,11 +70,9 @@ class ResultEncoder:
     def _use_training_template(self) -> None:
         from trl import get_training_chat_template
 
-        try:
-            variant = get_training_chat_template(self._tokenizer)
-        except ValueError:  # TRL does not know this template
-            variant = None
-        self._tokenizer.chat_template = variant or self._tokenizer.chat_template
+        with suppress(ValueError):  # TRL does not know this template
+            self.training_template = get_training_chat_template(self._tokenizer)
+        self._tokenizer.chat_template = self.training_template or self._tokenizer.chat_template
         self._format([rendering.PROBE_RESULT])
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import importlib.util
 import random
+import shutil
 import subprocess
 import sys
 from dataclasses import dataclass, replace
@@ -37,6 +38,7 @@ from haloforge.trainer.plan import UpdatePlan
 from haloforge.trainer.targets import find_linear_layers
 from tests.support.published_layouts import build_published_model, dequantise_experts
 from tests.support.published_tokenizers import LLAMA_CPP_PARTS, RECIPES, build_published_tokenizer
+from tests.support.runtimes import serve_ollama
 from tests.support.serving import serve_in_new_process
 from tests.support.training import flat, settings
 
@@ -52,6 +54,11 @@ class PrefilledPrompt(Task):
 TASKS = {"plain": Task("plain", QUESTION), "prefilled": PrefilledPrompt("prefilled", QUESTION)}
 NOISE = {"float32": 1e-3, "bfloat16": 0.05}
 """In nats per token, what vLLM in each dtype may differ by from transformers in float32."""
+OWN_CODE_IN_OLLAMA = [
+    pytest.param(name, marks=pytest.mark.xdist_group(name))
+    for name in ("qwen3", "qwen3_moe", "qwen3_8", "gemma4", "gpt_oss")
+]
+"""Families that Ollama 0.24 runs without llama.cpp, so that it may not load llama.cpp's files."""
 
 
 @dataclass
@@ -240,3 +247,16 @@ def test_its_gguf_file_is_quantised_and_gives_the_answer(family, tmp_path):
     source = replace(source, config=source.config.model_copy(update={"generation": generation}))
     answers = judging.answer_by_llama_cpp(source, file, family.base)
     assert {name: text.strip() for name, text in answers.items()} == dict.fromkeys(TASKS, ANSWER)
+
+
+@pytest.mark.skipif(not shutil.which("ollama"), reason="needs Ollama")
+@pytest.mark.parametrize("family", OWN_CODE_IN_OLLAMA, indirect=True)
+def test_ollama_gives_the_answer_or_the_export_warns(family, tmp_path, caplog):
+    file, _ = job.export_model(str(family.adapter), "gguf", str(tmp_path / "out"), check=False)
+    assert ("Ollama 0.24 cannot load" in caplog.text) == family.architecture.startswith(("qwen3_5", "qwen4"))
+    if "Ollama 0.24 cannot load" in caplog.text:
+        return
+    with serve_ollama(tmp_path) as ollama:
+        ollama.create(file.parent)
+        reply = ollama.ask([Turn("user", QUESTION)])
+    assert (reply.content.strip(), reply.has_ended) == (ANSWER, True)

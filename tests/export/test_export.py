@@ -1,9 +1,8 @@
-"""`haloforge export`: formats for other programs, Ollama's template, and what is refused."""
+"""`haloforge export`: formats for other programs, and what is refused."""
 
 from __future__ import annotations
 
 import json
-import re
 import sys
 from unittest.mock import MagicMock
 
@@ -15,7 +14,7 @@ from haloforge.core.records import LINE_TOKENS, Place, Task
 from haloforge.export import job, judging, onnx
 from haloforge.export.full_model import read_dtype, write_full_model
 from haloforge.export.judging import cut_at_stop
-from haloforge.export.modelfile import build_modelfile, convert_template
+from haloforge.export.modelfile import build_modelfile
 from haloforge.export.source import ExportSource
 from haloforge.model.checkpoint import StartPoint, is_model, resolve_start_point
 from haloforge.model.rendering import load_tokenizer
@@ -30,44 +29,10 @@ pytestmark = pytest.mark.xdist_group("training")
 
 TURNS = "{{ '<|im_start|>' + m['role'] + '\n' + m['content'] + '<|im_end|>\n' }}"
 ASK = "{% if add_generation_prompt %}{{ '<|im_start|>assistant\n' }}{% endif %}"
-TEMPLATES = {
-    "without a system prompt of its own": CHATML,
-    "with one": "{% if messages[0]['role'] != 'system' %}{{ '<|im_start|>system\nBe kind.<|im_end|>\n' }}{% endif %}"
-    "{% for m in messages %}" + TURNS + "{% endfor %}" + ASK,
-    "that refuses one": "{% for m in messages %}{% if m['role'] == 'system' %}{{ raise_exception('no') }}{% endif %}"
-    "{{ '[INST] ' + m['content'] + ' [/INST]' if m['role'] == 'user' else m['content'] + '<|im_end|>' }}{% endfor %}",
-}
-
-
-def by_ollama(template, system, prompt):
-    """What Ollama makes of a template, for the few of its words that we write."""
-    text = template.partition("{{ .Response }}")[0]
-    text = re.sub(r"{{ if \.System }}(.*?){{ end }}", lambda found: found[1] if system else "", text, flags=re.S)
-    return text.replace("{{ .System }}", system).replace("{{ .Prompt }}", prompt)
-
-
-@pytest.mark.parametrize("kind", TEMPLATES)
-def test_ollama_asks_as_the_models_own_template_does(kind, tmp_path):
-    tokenizer = build_tokenizer(tmp_path)
-    tokenizer.chat_template = TEMPLATES[kind]
-    template, default = convert_template(tokenizer)
-    asked = [{"role": "user", "content": "Add."}]
-    render = tokenizer.apply_chat_template
-    assert by_ollama(template, default, "Add.") == render(asked, tokenize=False, add_generation_prompt=True)
-    if kind != "that refuses one":
-        told = [{"role": "system", "content": "In C."}, *asked]
-        assert by_ollama(template, "In C.", "Add.") == render(told, tokenize=False, add_generation_prompt=True)
-    answered = [*asked, {"role": "assistant", "content": "1"}]
-    assert render(answered, tokenize=False).endswith(template.replace("{{ .Response }}", "1").rpartition("1")[2])
-
-
-def test_ollama_fills_in_the_date_where_a_template_has_one(tmp_path):
-    tokenizer = build_tokenizer(tmp_path)
-    tokenizer.chat_template = "Today: {{ strftime_now('%d %b %Y') }}. " + CHATML
-    assert convert_template(tokenizer)[0].startswith("Today: {{ currentDate }}. ")
-    tokenizer.chat_template = TEMPLATES["with one"].replace("Be kind.", "It is ' + strftime_now('%F') + '.")
-    template, system = convert_template(tokenizer)
-    assert ("{{ else }}It is {{ currentDate }}.{{ end }}" in template, system) == (True, "")
+WITH_DEFAULT_SYSTEM_PROMPT = (
+    "{% if messages[0]['role'] != 'system' %}{{ '<|im_start|>system\nBe kind.<|im_end|>\n' }}{% endif %}"
+    "{% for m in messages %}" + TURNS + "{% endfor %}" + ASK
+)
 
 
 def test_ollama_asks_with_the_variables_that_the_template_had_in_the_run(tmp_path):
@@ -77,14 +42,14 @@ def test_ollama_asks_with_the_variables_that_the_template_had_in_the_run(tmp_pat
     tokenizer.save_pretrained(model)
     for think in (True, False):
         said = build_modelfile(model, "a.gguf", {"think": think})
-        assert ("<think></think>{{ .Response }}" in said) == (not think)
+        assert ("assistant\n<think></think>" in said) == (not think)
 
 
 @pytest.mark.parametrize("system", ["Answer in C.\n{{ x }} ü \\n", 'Say """hi"'])
 def test_the_exported_template_asks_as_the_run_did_whatever_the_runtime_passes(tmp_path, system):
     model = build_model(tmp_path / "model", "llama")
     tokenizer = build_tokenizer(model)
-    tokenizer.chat_template = TEMPLATES["with one"] + "{% if not enable_thinking %}<think></think>{% endif %}"
+    tokenizer.chat_template = WITH_DEFAULT_SYSTEM_PROMPT + "{% if not enable_thinking %}<think></think>{% endif %}"
     tokenizer.save_pretrained(model)
     config = {"model": {"chat_template_kwargs": {"enable_thinking": False}}, "generation": {"system_prompt": system}}
     source = ExportSource(StartPoint(str(model)), "mine", RaftConfig.model_validate(config), {})
@@ -95,7 +60,7 @@ def test_the_exported_template_asks_as_the_run_did_whatever_the_runtime_passes(t
     assert render(asked, enable_thinking=True, **options) == in_run
     assert system not in render([{"role": "system", "content": "Mine."}, *asked], **options)
     modelfile = build_modelfile(out, "a.gguf", {})
-    assert (f'SYSTEM """{system}"""' if '"' not in system else r'{{ "Say \x22\x22\x22hi\x22" }}') in modelfile
+    assert (f'SYSTEM """{system}"""' if '"' not in system else r'Say {{ "\x22" }}""hi"') in modelfile
 
 
 def test_an_adapter_becomes_a_full_model_with_tokenizer_and_card(tmp_path, monkeypatch):

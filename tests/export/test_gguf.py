@@ -20,7 +20,7 @@ from haloforge.model.rendering import load_tokenizer
 from haloforge.stats.outcomes import make_outcomes
 from tests.support.published_layouts import build_published_model
 from tests.support.published_tokenizers import read_trl_template
-from tests.support.tiny_models import build_adapter, build_model, build_tokenizer
+from tests.support.tiny_models import build_adapter, build_model, build_tokenizer, give_tokenizer
 
 pytestmark = pytest.mark.xdist_group("training")
 TASKS = "builtin:functions/heldout.jsonl"
@@ -89,7 +89,7 @@ def test_ollama_gets_the_format_for_an_editors_suffix(tmp_path, chat):
         (model / "chat_template.jinja").unlink()
     tokenizer.save_pretrained(model)
     middle = "{{ if .Suffix }}<|fim_prefix|>{{ .Prompt }}<|fim_suffix|>{{ .Suffix }}<|fim_middle|>{{ else }}"
-    rest = "{{ if .System }}<|im_start|>" if chat else "{{ .Prompt }}{{ end }}"
+    rest = '{{ $previous := "start" }}' if chat else "{{ .Prompt }}{{ end }}"
     assert f'TEMPLATE """{middle}{rest}' in build_modelfile(model, "a.gguf", {})
 
 
@@ -104,7 +104,7 @@ def test_a_chat_model_takes_a_suffix_only_where_it_loses_no_tools_or_reasoning_b
     tokenizer.chat_template = read_trl_template(name)
     tokenizer.save_pretrained(model)
     said = build_modelfile(model, "a.gguf", {})
-    assert ("{{ if .Suffix }}" in said, "{{ if .ToolCalls }}<tool_call>" in said) == (has_suffix, name == "qwen2_5")
+    assert ("{{ if .Suffix }}" in said, "<tool_call>" in said) == (has_suffix, name.startswith("qwen"))
 
 
 def test_a_built_checkout_of_llama_cpp_brings_its_own_quantiser(tmp_path, monkeypatch):
@@ -131,7 +131,7 @@ def test_llama_cpp_rounds_as_the_training_did_and_fills_in_the_middle(tmp_path, 
     tokenizer, marks = load_tokenizer(find_model("HuggingFaceTB/SmolLM2-135M")), INFILL_FORMATS[0]
     tokenizer.add_tokens([*marks], special_tokens=True)
     model = build_model(tmp_path / "model", "llama", dtype="bfloat16", chat=False, tie_word_embeddings=False)
-    resize(model, tokenizer)
+    give_tokenizer(model, tokenizer)
     adapter = build_adapter(model, tmp_path / "sft/final_model")
     trained = {"run": {"identity": {"training": {"quantize": "q4_0"}}}}
     (tmp_path / "sft/sft_statistics.json").write_text(json.dumps(trained))
@@ -157,13 +157,3 @@ def test_llama_cpp_rounds_as_the_training_did_and_fills_in_the_middle(tmp_path, 
         answer = json.load(reply)
     assert answer["prompt"].endswith(marks.join("def f(n):\n", "\n    return m\n"))
     assert answer["tokens_predicted"] > 0
-
-
-def resize(folder, tokenizer):
-    """Give a tiny model another tokenizer."""
-    from transformers import AutoModelForCausalLM
-
-    model = AutoModelForCausalLM.from_pretrained(folder)
-    model.resize_token_embeddings(len(tokenizer), mean_resizing=False)
-    model.save_pretrained(folder)
-    tokenizer.save_pretrained(folder)

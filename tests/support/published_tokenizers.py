@@ -70,7 +70,7 @@ def build_published_tokenizer(folder: Path, family: str, llama_cpp: Path, corpus
     template = name and (read_trl_template(name) or (llama_cpp / f"models/templates/{name}.jinja").read_text())
     marks = sorted({*_MARK.findall(template or ""), end, eos or end, bos or end})
     if vocabulary in ("gemma", "llama"):
-        _train_sentencepiece(folder, corpus, vocabulary, marks)
+        train_sentencepiece(folder, corpus, vocabulary, marks)
         kind = transformers.GemmaTokenizer if vocabulary == "gemma" else transformers.LlamaTokenizer
         tokenizer = kind.from_pretrained(folder)
     else:
@@ -88,7 +88,7 @@ def build_published_tokenizer(folder: Path, family: str, llama_cpp: Path, corpus
     return tokenizer
 
 
-def _train_sentencepiece(folder: Path, corpus: str, style: str, marks: list[str]) -> None:
+def train_sentencepiece(folder: Path, corpus: str, style: str, marks: list[str]) -> None:
     import sentencepiece
 
     gemma = {"pad_id": 0, "eos_id": 1, "bos_id": 2, "unk_id": 3, "bos_piece": "<bos>", "eos_piece": "<eos>"}

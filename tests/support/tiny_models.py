@@ -106,6 +106,18 @@ def build_model(
     return folder
 
 
+def give_tokenizer(folder: Path, tokenizer: Any) -> None:
+    """Give a tiny model another tokenizer, with random embeddings for the tokens that it gains."""
+    from transformers import AutoModelForCausalLM
+
+    model = AutoModelForCausalLM.from_pretrained(folder)
+    model.resize_token_embeddings(len(tokenizer), mean_resizing=False)
+    for config in (model.config, model.generation_config):
+        config.eos_token_id = tokenizer.eos_token_id
+    model.save_pretrained(folder)
+    tokenizer.save_pretrained(folder)
+
+
 def build_adapter(
     model_dir: Path,
     folder: Path,

@@ -71,6 +71,10 @@ class PreparedSft:
         history.add_tasks({"training": training, "validation": validation})
         return history
 
+    @property
+    def has_texts_only(self) -> bool:
+        return all(row.prompt is None for row in self.rows)
+
     def identity(self, config: SftConfig) -> dict[str, Any]:
         """What must stay the same if this training is resumed."""
         data = digest_rows(self.rows)

@@ -79,7 +79,7 @@ class SftFolder(OutputFolder):
         return bool(self.statistics.get("cut_short", has_notice))
 
     def begin(
-        self, run: dict[str, Any], config: dict[str, Any], versions: dict[str, str], history: TaskHistory | None
+        self, run: dict[str, Any], config: dict[str, Any], versions: dict[str, str], history: TaskHistory | None = None
     ) -> None:
         """Register the entries of `run` in the statistics, the settings, and the task history if it is not stored yet.
 

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.export import llama_cpp
 from haloforge.export.programs import explain_failure, run_program
-from haloforge.model.metadata import read_config
+from haloforge.model.metadata import read_config, read_text_config
 from haloforge.model.rendering import find_end_token_id, load_tokenizer, render_prompt
 
 log = logging.getLogger("haloforge")
@@ -34,9 +34,10 @@ sys.exit(0 if "choices" in reply else str(reply))
 _SET_METADATA = """
 import gguf, json, sys
 reader = gguf.GGUFReader(sys.argv[1], "r+")
-for key, value in json.loads(sys.argv[2]).items():
-    if key in reader.fields:
-        reader.fields[key].parts[-1][0] = value
+for key, values in json.loads(sys.argv[2]).items():
+    field = reader.get_field(key)
+    for index, value in zip(field.data if field else [], values):
+        field.parts[index][0] = value
 reader.data.flush()
 """
 
@@ -87,14 +88,14 @@ def convert_model(model: Path, target: Path, converter: Path) -> None:
             raise RunStopped("llama.cpp does not know this model's tokenizer, so there is no GGUF of it")
         raise RunStopped(f"llama.cpp's converter cannot read this model: {cause}")
 
-    changes = _list_token_changes(model)
+    changes = _list_token_changes(model) | _list_layer_changes(model)
     if changes:
         process = run_program(sys.executable, "-c", _SET_METADATA, target, json.dumps(changes), env=environment)
         if process.returncode:
-            raise RunStopped(f"the special tokens of {target.name} cannot be set: {explain_failure(process)}")
+            raise RunStopped(f"the metadata of {target.name} cannot be set: {explain_failure(process)}")
 
 
-def _list_token_changes(model: Path) -> dict[str, int]:
+def _list_token_changes(model: Path) -> dict[str, list[int]]:
     """Return the metadata that makes llama.cpp begin a prompt and end an answer as training did."""
     tokenizer: Any = load_tokenizer(model)
     if not tokenizer.chat_template:
@@ -103,13 +104,23 @@ def _list_token_changes(model: Path) -> dict[str, int]:
 
     # llama.cpp would put the tokenizer's BOS before every prompt, even if the chat template has none.
     if tokenizer.encode("x")[0] == tokenizer.bos_token_id != render_prompt(tokenizer, "x")[0]:
-        changes["tokenizer.ggml.add_bos_token"] = 0
+        changes["tokenizer.ggml.add_bos_token"] = [0]
 
     # It stops only at EOS, and at tokens whose names it knows. A template that writes EOS needs the real one.
     end_token_id = find_end_token_id(tokenizer)
     if end_token_id != tokenizer.eos_token_id and "eos_token" not in str(tokenizer.chat_template):
-        changes["tokenizer.ggml.eos_token_id"] = end_token_id
+        changes["tokenizer.ggml.eos_token_id"] = [end_token_id]
     return changes
+
+
+def _list_layer_changes(model: Path) -> dict[str, list[int]]:
+    """Return what the converter gets wrong, because transformers renames Qwen3.8-Flash-Next's layer types."""
+    config = read_text_config(model)
+    if not str(config.get("model_type")).startswith("qwen4_exp"):
+        return {}
+    ratio = config["indexer_compress_ratio"]
+    ratios = [0 if layer == "linear_attention" else ratio for layer in config["layer_types"]]
+    return {"qwen4exp.attention.compress_ratios": ratios}
 
 
 def quantise(source: Path, target: Path, kind: str, quantiser: Sequence[str]) -> None:

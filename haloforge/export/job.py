@@ -154,7 +154,7 @@ def _warn_of_stop_strings(source: ExportSource) -> None:
         log.warning(
             "answers of this model may end only at the stop strings %s, which no format stores but Ollama's Modelfile: "
             "in other runtimes, send them as `stop` with each request",
-            json.dumps(stop, ensure_ascii=False),
+            format_json(stop),
         )
 
 

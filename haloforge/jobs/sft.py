@@ -232,14 +232,14 @@ async def _train_on_ray(
 
 
 def _begin(folder: SftFolder, config: SftConfig, prepared: PreparedSft, set_keys: list[str]) -> None:
-    run: dict[str, Any] = {"identity": prepared.identity(config), "set_keys": set_keys}
+    run: dict[str, Any] = {"set_keys": set_keys}
     run |= name_trained_start(prepared.start, prepared.history)
     if prepared.split is not None:
         run["split"] = prepared.split
 
     has_history = "identity" in folder.statistics["run"] and (folder.path / HISTORY_FILE).exists()
     history = None if has_history else prepared.extend_history()
-    folder.begin(run, config.model_dump(mode="json"), collect_versions(), history)
+    folder.begin(prepared.identity(config), config.model_dump(mode="json"), collect_versions(), history, **run)
 
 
 def place_training(cluster: Cluster, config: SftConfig) -> TrainingPlacement:

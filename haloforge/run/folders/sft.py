@@ -79,9 +79,14 @@ class SftFolder(OutputFolder):
         return bool(self.statistics.get("cut_short", has_notice))
 
     def begin(
-        self, run: dict[str, Any], config: dict[str, Any], versions: dict[str, str], history: TaskHistory | None = None
+        self,
+        identity: Mapping[str, Any],
+        config: dict[str, Any],
+        versions: dict[str, str],
+        history: TaskHistory | None = None,
+        **entries: Any,
     ) -> None:
-        """Register the entries of `run` in the statistics, the settings, and the task history if it is not stored yet.
+        """Register the identity, the settings, the task history if it is new, and more `entries` for the statistics.
 
         They are written only with the first log row, when the trainer has accepted all settings. That way the next
         command does not inherit a setting that was refused.
@@ -89,8 +94,8 @@ class SftFolder(OutputFolder):
         Raises:
             BadInput: the folder holds another training.
         """
-        self.require_same_identity(run["identity"])
-        self._pending_record = (run, config, versions, history)
+        self.require_same_identity(identity)
+        self._pending_record = ({"identity": dict(identity), **entries}, config, versions, history)
 
     def _record(self) -> None:
         if self._pending_record is not None:

@@ -112,6 +112,23 @@ def are_sketches_alike(a: str, b: str) -> bool:
     return equal / (BANDS * ROWS) >= MIN_SIMILARITY - SKETCH_ERROR
 
 
+def group_sketches(sketches: Sequence[str]) -> list[int]:
+    """Like `group_near_duplicates`, for texts of which only the sketches are known."""
+
+    def find_candidate_pairs() -> Iterable[tuple[int, int]]:
+        last_with_band: dict[str, int] = {}
+        for index, sketch in enumerate(sketches):
+            for band in list_sketch_bands(sketch):
+                if band in last_with_band:
+                    yield last_with_band[band], index
+                last_with_band[band] = index
+
+    def are_alike(a: int, b: int) -> bool:
+        return are_sketches_alike(sketches[a], sketches[b])
+
+    return join_pairs(len(sketches), find_candidate_pairs(), only_if=are_alike)
+
+
 def _hash_ngrams(text: str) -> Sequence[int]:
     return array("I", [crc32(ngram.encode("utf-8", "replace")) for ngram in list_ngrams(text)])
 

@@ -6,18 +6,21 @@ group, and the task that it was before an edit. Only a task without any is free 
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence, Set
-from typing import Literal
+from typing import Literal, TypeVar
 
 from haloforge.core.records import Task
 from haloforge.data.grouping import MAX_WORDINGS
 from haloforge.data.history import Role, TaskHistory, Trace, choose_highest, trace_tasks
-from haloforge.data.likeness import are_sketches_alike, list_sketch_bands
+from haloforge.data.likeness import are_sketches_alike, group_sketches, list_sketch_bands
 
 InheritedRole = Role | Literal["unused"] | None
 """unused: the task is related both to a trained task and to a held-out one, so it can be neither. None: it is free."""
 Entry = tuple[Role, Trace]
+GroupedTrace = tuple[Trace, Hashable]
+"""The trace of one of the job's tasks, and its group."""
+_Key = TypeVar("_Key")
 
 
 def inherit_roles(history: TaskHistory, tasks: Sequence[Task], groups: Sequence[Hashable]) -> list[InheritedRole]:
@@ -26,7 +29,7 @@ def inherit_roles(history: TaskHistory, tasks: Sequence[Task], groups: Sequence[
         return [None] * len(tasks)
 
     traces = trace_tasks(tasks)
-    matcher = _Matcher(history, traces)
+    matcher = _Matcher(history, traces, groups)
     own_roles = [matcher.find_own_role(trace) for trace in traces]
 
     related: dict[Hashable, set[Role]] = defaultdict(set)
@@ -63,16 +66,11 @@ class _Index:
         """Return the entries that share a key with the trace."""
         return [entry for key in self._list_keys(trace) for entry in self._entries.get(key, ())]
 
-    def find_few(self, trace: Trace) -> list[Entry]:
-        """Like `find`, but return none if many share a key: that is a label or a template, as in grouping.py."""
-        is_common = any(len(self._entries.get(key, ())) > MAX_WORDINGS for key in self._list_keys(trace))
-        return [] if is_common else self.find(trace)
-
 
 class _Matcher:
     """Looks up the traces of a job's tasks in a history."""
 
-    def __init__(self, history: TaskHistory, traces: Sequence[Trace]) -> None:
+    def __init__(self, history: TaskHistory, traces: Sequence[Trace], groups: Sequence[Hashable]) -> None:
         self._entries = history.entries
         entries = history.entries.values()
         self._by_name = _Index(entries, _list_names)
@@ -85,6 +83,14 @@ class _Matcher:
         self._gone_by_check = _Index(gone, lambda trace: trace.checks)
         self._gone_by_id = _Index(gone, lambda trace: [trace.id] if trace.id else [])
 
+        # As in grouping.py, what many tasks share is a template or a label, and relates none of them. A short history
+        # may have too few of them to show that, so the job's tasks count too.
+        grouped = list(zip(traces, groups, strict=True))
+        new = [(trace, group) for trace, group in grouped if not self.find_own_role(trace)]
+        self._templated = _find_templated(entries, grouped) if new else set()
+        self._templated_edits = _find_templated(gone, new) if new else set()
+        self._labels = _find_labels(gone, new)
+
     def find_own_role(self, trace: Trace) -> Role | None:
         if trace.question in self._entries:
             role, _ = self._entries[trace.question]
@@ -93,12 +99,44 @@ class _Matcher:
         return choose_highest(roles) if roles else None
 
     def find_related_roles(self, trace: Trace) -> Set[Role]:
-        candidates = self._by_band.find_few(trace) or self._gone_by_band.find_few(trace)
-        roles = {role for role, known in candidates if are_sketches_alike(trace.sketch, known.sketch)}
-        return roles | {role for role, _ in self._gone_by_check.find_few(trace)}
+        roles = _find_alike_roles(trace, self._by_band, self._templated)
+        if not roles:  # an edited task of a template is still alike to the one that is gone
+            roles = _find_alike_roles(trace, self._gone_by_band, self._templated_edits)
+        if self._labels.isdisjoint(trace.checks):
+            roles |= {role for role, _ in self._gone_by_check.find(trace)}
+        return roles
 
     def find_roles_of_id(self, trace: Trace) -> Set[Role]:
         return {role for role, _ in self._gone_by_id.find(trace)}
+
+
+def _find_alike_roles(trace: Trace, by_band: _Index, templated: Set[str]) -> set[Role]:
+    if trace.sketch in templated:
+        return set()
+    candidates = [(role, known) for role, known in by_band.find(trace) if known.sketch not in templated]
+    return {role for role, known in candidates if are_sketches_alike(trace.sketch, known.sketch)}
+
+
+def _find_templated(entries: Iterable[Entry], tasks: Sequence[GroupedTrace]) -> set[str]:
+    """Return the sketches that are alike in many entries, or in many groups of tasks."""
+    known = [trace.sketch for _, trace in entries]
+    sketches = sorted({*known, *(trace.sketch for trace, _ in tasks)})
+    family_of = dict(zip(sketches, group_sketches(sketches), strict=True))
+
+    templates = _find_common(family_of[sketch] for sketch in known)
+    templates |= _find_common(family for family, _ in {(family_of[trace.sketch], group) for trace, group in tasks})
+    return {sketch for sketch in sketches if family_of[sketch] in templates}
+
+
+def _find_labels(entries: Iterable[Entry], tasks: Sequence[GroupedTrace]) -> set[str]:
+    """Return the tests and references that many entries have, or many groups of tasks."""
+    known = [check for _, trace in entries for check in trace.checks]
+    in_groups = {(check, group) for trace, group in tasks for check in trace.checks}
+    return _find_common(known) | _find_common(check for check, _ in in_groups)
+
+
+def _find_common(keys: Iterable[_Key]) -> set[_Key]:
+    return {key for key, count in Counter(keys).items() if count > MAX_WORDINGS}
 
 
 def _list_names(trace: Trace) -> Iterable[str]:

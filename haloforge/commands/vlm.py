@@ -66,6 +66,7 @@ def train(
     with exit_on_error(debug, quiet):
         from haloforge.data.image_tasks import IMAGE_SETS, find_own_file, load_image_tasks, write_tasks
         from haloforge.data.prepare import is_for_evaluation
+        from haloforge.judge.tasks.sources import is_hub_name
 
         settings = collect_settings(flag_values, [VISION_VERIFIER_SETTING, *(set_ or [])])
         requested = raft.resolve_config(config, settings, fresh).config
@@ -80,7 +81,12 @@ def train(
         _look_for_model(requested.start_point, is_fetched=dataset in IMAGE_SETS and not input)
         tasks = load_image_tasks(dataset, split, input, limit)
         uses_whole_file = dataset not in IMAGE_SETS and limit is None
-        settings["prompts"] = str(find_own_file(dataset) if uses_whole_file else write_tasks(dataset, tasks.values()))
+        if not uses_whole_file:
+            settings["prompts"] = str(write_tasks(dataset, tasks.values()))
+        elif is_hub_name(dataset):  # the run stores the commit, and not the place of this machine's copy
+            settings["prompts"] = dataset
+        else:
+            settings["prompts"] = str(find_own_file(dataset))
 
         resolved = raft.resolve_config(config, settings, fresh)
         if dry_run:

@@ -19,7 +19,14 @@ from haloforge.judge.tasks.files import is_data_file
 from haloforge.judge.tasks.image_files import parse_images
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
 from haloforge.judge.tasks.shapes import find_set_format, translate_row
-from haloforge.judge.tasks.sources import find_base_folder, find_source, has_only_data, name_source, read_source_rows
+from haloforge.judge.tasks.sources import (
+    find_base_folder,
+    find_source,
+    has_only_data,
+    is_hub_name,
+    name_source,
+    read_source_rows,
+)
 
 IMAGE_SETS = tuple(name for name, data in SETS.items() if data.has_images)
 
@@ -39,6 +46,8 @@ def load_image_tasks(
     """
     if dataset in IMAGE_SETS:
         return {task.id: task for task in islice(tasks(dataset, split, input), limit)}
+    if split and is_hub_name(dataset):
+        raise BadInput(f"the split of a data set on the hub is a part of its name: {dataset}:split={split}")
     if split or input:
         raise BadInput(f"--split and --input are for public sets ({', '.join(IMAGE_SETS)}), and {dataset!r} is none")
     file = find_own_file(dataset, limit)

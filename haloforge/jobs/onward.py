@@ -3,29 +3,34 @@
 from __future__ import annotations
 
 import json
+import logging
 import math
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import yaml
 
 from haloforge import config as schema
-from haloforge.config import RaftConfig, ResolvedConfig
+from haloforge.config import RaftConfig, ResolvedConfig, SftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.launch import read_launch
 from haloforge.core.sealing import seal_secrets
+from haloforge.judge.tasks.sources import unpin_if_outdated
 from haloforge.run.folders.output import PYTHON_SOURCE, STORED_SOURCE, OtherTasks, OutputFolder
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.status import list_deadline_options
 
 if TYPE_CHECKING:
     from haloforge.run.folders.sft import SftFolder
+
+log = logging.getLogger("haloforge")
 
 FINAL_MODEL = "final_model"
 REPLACED_KEYS = ("model.name", "sft_checkpoint", "output_dir")
@@ -63,12 +68,35 @@ def suggest_going_on(
     try:
         yield
     except BadInput as error:
-        config = resolved.config
-        is_control = isinstance(config, RaftConfig) and config.raft.control_of
-        has_model = "identity" in folder.statistics["run"] and (folder.path / FINAL_MODEL).is_dir()
-        if is_control or not has_model or not (isinstance(error, OtherTasks) or _is_start_gone(folder)):
+        if not _can_go_on(resolved, folder) or not (isinstance(error, OtherTasks) or _is_start_gone(folder)):
             raise
         raise BadInput(f"{error}\n{_describe_way_on(resolved, folder, deadline)}") from error
+
+
+def warn_of_newer_rows(
+    resolved: ResolvedConfig[Any],
+    config: RaftConfig | SftConfig,
+    folder: RunFolder | SftFolder,
+    deadline: Deadline | None,
+) -> None:
+    """Give the command if the hub's data set has changed. The run keeps its commit, and so would never notice.
+
+    Args:
+        config: the settings with the run's commit.
+    """
+    key = "prompts" if isinstance(config, RaftConfig) else "data.train_file"
+    pinned = schema.flatten(config.model_dump(mode="json"))[key]
+    name = unpin_if_outdated(pinned) if _can_go_on(resolved, folder) else pinned
+    if name != pinned:
+        onward = replace(resolved, config=resolved.config.with_values({key: name}))
+        way_on = _describe_way_on(onward, folder, deadline)
+        log.warning("%s has changed on the hub, and this run keeps the rows that it began with.\n%s", name, way_on)
+
+
+def _can_go_on(resolved: ResolvedConfig[Any], folder: RunFolder | SftFolder) -> bool:
+    config = resolved.config
+    is_control = isinstance(config, RaftConfig) and config.raft.control_of
+    return not is_control and "identity" in folder.statistics["run"] and (folder.path / FINAL_MODEL).is_dir()
 
 
 def _describe_way_on(resolved: ResolvedConfig[Any], folder: RunFolder | SftFolder, deadline: Deadline | None) -> str:

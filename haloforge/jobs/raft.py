@@ -20,7 +20,7 @@ from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core import paths
 from haloforge.core.files import stop_on_disk_error
 from haloforge.core.launch import format_command, read_launch
-from haloforge.jobs.onward import list_set_keys, suggest_going_on
+from haloforge.jobs.onward import list_set_keys, suggest_going_on, warn_of_newer_rows
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
 from haloforge.progress.listeners import LOG_FILE, log_to_file
 from haloforge.progress.terminal import render, show
@@ -218,6 +218,7 @@ def _check_inputs(
     if fresh:
         folder.require_inputs_stay([*output_folder.list_named_paths(config), *prepared.start.folders])
 
+    warn_of_newer_rows(resolved, config, folder, deadline)
     warn_of_unused_settings(config, prepared)
     warn_of_trl_form(config, prepared.start.base_dir, next(iter(prepared.training.values())))
     if not folder.statistics["cycles"]:

@@ -24,7 +24,7 @@ from haloforge.data.history import HISTORY_FILE
 from haloforge.hardware import devices, formats
 from haloforge.hardware.formats import Device
 from haloforge.hardware.sft_sizing import require_trainer_memory
-from haloforge.jobs.onward import list_set_keys, suggest_going_on
+from haloforge.jobs.onward import list_set_keys, suggest_going_on, warn_of_newer_rows
 from haloforge.jobs.preparation.ancestors import name_trained_start
 from haloforge.jobs.preparation.memory import require_sft_memory
 from haloforge.jobs.preparation.sft import PreparedSft, prepare_sft
@@ -120,6 +120,7 @@ def _check_inputs(
     if fresh:
         folder.require_inputs_stay([*list_named_paths(config), *prepared.start.folders])
 
+    warn_of_newer_rows(resolved, config, folder, deadline)
     warn_of_idle_settings(
         config,
         *list_training_rules(config),

@@ -30,6 +30,8 @@ def test_a_training_keeps_its_rows_when_the_data_set_changes(tmp_path, monkeypat
 
         server.push("lab/numbers", make_files(9))
         server.asked.clear()
-        assert "nothing is left to train" in finish(command(tmp_path, *options, module="haloforge.sft"))
-        assert server.asked == []
+        said = finish(command(tmp_path, *options, module="haloforge.sft"))
+        assert "nothing is left to train" in said
+        assert "--model sft/final_model --output sft-2 --data lab/numbers " in said
+        assert server.fetched() == []
     assert f"lab/numbers:commit={commit}" in (tmp_path / "sft/resolved_config.yaml").read_text()

@@ -189,6 +189,31 @@ def test_new_tasks_of_one_template_can_be_held_out():
     assert [len(part) for part in run_raft("second", "first", train_on_evaluation_data=True)] == [140, 40, 20]
 
 
+def test_a_few_examples_of_a_template_leave_its_other_tasks_free():
+    def word(n):
+        return f"How many people live in the capital of state{n}?"
+
+    write_rows(range(500, 504), word=word)
+    run_sft("sft")
+    write_tasks(range(100), word=word)
+    assert run_raft("from-sft", "sft") == run_raft("from-base")
+
+    write_tasks(range(200, 210), "test.jsonl", word=word)
+    named = {"evaluation.prompts": "test.jsonl", "train_on_evaluation_data": True}
+    assert run_raft("named", "sft", **named)[2] == set(range(200, 210))
+
+
+def test_a_label_of_a_few_earlier_rows_relates_no_new_row_to_them():
+    def write_labelled(numbers):
+        rows = [{"prompt": say(n), "completion": str(n % 2)} for n in numbers]
+        Path("rows.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+    write_labelled(range(10))
+    run_sft("first")
+    write_labelled(range(100, 300))
+    assert run_sft("second", "first")[1] == {0, 1}
+
+
 def test_sft_after_raft_leaves_the_test_tasks_for_the_next_run():
     write_tasks(range(100))
     trained, validation, test = run_raft("raft")
@@ -336,6 +361,23 @@ def test_sft_with_more_rows_is_offered_its_command(monkeypatch):
     write_rows(range(30))
     config = resolve_offer(read_offer("sft", "train", "--output", "my sft"), monkeypatch)
     assert (config.model.name, config.output_dir, config.training.epochs) == ("my sft/final_model", "my sft-2", 7)
+
+
+def test_a_run_whose_data_set_has_changed_on_the_hub_is_offered_the_newer_rows(monkeypatch, caplog):
+    def serve(commit):
+        monkeypatch.setattr("haloforge.judge.tasks.hub_copies._ask_for_commit", lambda *_: commit)
+
+    rows = [{"prompt": say(n), "answer": str(n), "n": n} for n in range(20)]
+    monkeypatch.setattr("haloforge.judge.tasks.hub_copies.stream_hub_rows", lambda *_: (row for row in rows))
+    serve("a" * 40)
+    run_raft("run", prompts="lab/tasks")
+    repeated = raft.resolve_config(None, {"output_dir": "run"})
+    raft.dry_run(repeated)
+    assert "final_model" not in caplog.text
+
+    serve("b" * 40)
+    raft.dry_run(repeated)
+    assert "--checkpoint run/final_model --output run-2 --tasks lab/tasks --set" in caplog.text
 
 
 def test_the_third_day_goes_on_from_the_second_also_if_the_first_is_gone():

@@ -9,7 +9,7 @@ import base64
 import hashlib
 import logging
 import os
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
@@ -26,6 +26,9 @@ from haloforge.judge.tasks.hub_names import COMMIT_OPTION, SCHEME, HubName, is_h
 
 _log = logging.getLogger(__name__)
 
+NEWS_TIMEOUT_S = 3.0
+"""A run needs no hub to resume, so it waits only this long to hear of a newer commit."""
+
 
 def pin_commit(name: str, earlier: str | None = None) -> str:
     """Append today's commit to the name of a data set on the hub. Return any other name unchanged. Raises BadInput.
@@ -38,6 +41,17 @@ def pin_commit(name: str, earlier: str | None = None) -> str:
     if not is_hub_name(name) or COMMIT_OPTION in name:
         return name
     return name + COMMIT_OPTION + _find_commit(parse_hub_name(name), name)
+
+
+def unpin_if_outdated(pinned: str) -> str:
+    """Return the name without its commit if the hub has a newer one. Without the hub, return it unchanged."""
+    if not (COMMIT_OPTION in pinned and is_hub_name(pinned)):
+        return pinned
+    name = parse_hub_name(pinned)
+    with suppress(BadInput):
+        if _ask_for_commit(name, NEWS_TIMEOUT_S) != name.commit:
+            return pinned.replace(COMMIT_OPTION + name.commit, "")
+    return pinned
 
 
 def fetch_rows(text: str, limit: int | None = None) -> Path:
@@ -67,12 +81,9 @@ def fetch_rows(text: str, limit: int | None = None) -> Path:
 
 def _find_commit(name: HubName, text: str) -> str:
     """Ask the hub for the revision's commit. If it cannot be reached, return the commit that was last fetched."""
-    from huggingface_hub import HfApi
-
     try:
-        with suggest_upload(text), translate_hub_errors(name.repo, "data set", _advise(name)):
-            info = HfApi().dataset_info(name.repo, revision=name.revision or None, timeout=HUB_TIMEOUT_S)
-        return parse_hub_name(f"{name.repo}{COMMIT_OPTION}{info.sha}").commit
+        with suggest_upload(text):
+            return _ask_for_commit(name, HUB_TIMEOUT_S)
     except BadInput as e:
         commits = [*_locate_commits(name).glob("*")] if isinstance(e, HubUnreachable) else []
         fetched = [folder for folder in commits if any(folder.glob("[!.]*"))]
@@ -83,6 +94,14 @@ def _find_commit(name: HubName, text: str) -> str:
         if text.startswith(SCHEME) or text != name.repo:
             raise
         raise BadInput(f"{text!r} not found as a path in {Path.cwd()} or {paths.home()}, nor as a hub id: {e}") from e
+
+
+def _ask_for_commit(name: HubName, timeout_s: float) -> str:
+    from huggingface_hub import HfApi
+
+    with translate_hub_errors(name.repo, "data set", _advise(name)):
+        info = HfApi().dataset_info(name.repo, revision=name.revision or None, timeout=timeout_s)
+    return parse_hub_name(f"{name.repo}{COMMIT_OPTION}{info.sha}").commit
 
 
 def _advise(name: HubName) -> str:

@@ -24,6 +24,7 @@ from haloforge.judge.tasks.files import OnBad, PlacedRow, check_rows, is_data_fi
 from haloforge.judge.tasks.folder_files import list_files, sort_paths
 from haloforge.judge.tasks.hub_copies import fetch_rows
 from haloforge.judge.tasks.hub_copies import pin_commit as pin_commit
+from haloforge.judge.tasks.hub_copies import unpin_if_outdated as unpin_if_outdated
 from haloforge.judge.tasks.hub_names import is_hub_name as is_hub_name
 from haloforge.judge.tasks.hub_names import parse_hub_name
 

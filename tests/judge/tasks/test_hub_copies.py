@@ -17,7 +17,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.jobs.preparation.commits import pin_data_sets
 from haloforge.judge.tasks.prompts import read_prompts
-from haloforge.judge.tasks.sources import find_source, pin_commit
+from haloforge.judge.tasks.sources import find_source, pin_commit, unpin_if_outdated
 from haloforge.rewards.rows import load_rows
 from haloforge.run.folders.output import OutputFolder
 from haloforge.trainer.sft_rows import read_sft_rows
@@ -190,6 +190,16 @@ def test_a_stored_run_keeps_its_rows_and_needs_no_hub(call, server, tmp_path):
     (tmp_path / "lab").rmdir()
     assert call(read_prompts, begun.prompts) == tasks
     assert len(call(read_prompts, call(pin_data_sets, typed, False).prompts)) == 2
+
+
+def test_a_name_loses_its_commit_only_if_the_hub_has_a_newer_one(call, server, monkeypatch):
+    server.push("lab/news", {"train.jsonl": as_jsonl(make_rows("a"))})
+    pinned = call(pin_commit, "lab/news:split=train")
+    assert call(unpin_if_outdated, pinned) == pinned
+    server.push("lab/news", {"train.jsonl": as_jsonl(make_rows("a", "b"))})
+    assert call(unpin_if_outdated, pinned) == "lab/news:split=train"
+    monkeypatch.setattr(server, "fault", "a web page")
+    assert call(unpin_if_outdated, pinned) == pinned
 
 
 def test_without_the_hub_a_name_means_its_last_copy(call, server, monkeypatch):

@@ -25,6 +25,7 @@ from haloforge.assistant.runs import cut_text, select_page
 from haloforge.assistant.workers import Reply, Workers
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.judge.answers.turns import mend_characters
 from haloforge.judge.languages import LANGUAGES
@@ -135,7 +136,7 @@ class Tools:
     def _find_task(self, id: str) -> Task | None:
         if id and id not in self._fixed:
             remedy = "`tasks` lists them" if self._fixed else "the server was started without --tasks, so give tests"
-            raise BadInput(f"there is no task {id!r}: {remedy}")
+            raise BadInput(f"there is no task {quote_text(id)}: {remedy}")
         return self._fixed.get(id)
 
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.long_numbers import to_json
 from haloforge.core.records import Task
 from haloforge.core.texts import detect_encoding
@@ -147,7 +148,9 @@ def prepare_job(
     # Keep the first answer for each reason: all answers to one task share their reason.
     first_by_reason = {bad.reason: bad for bad in reversed(unfit)}
     if len(first_by_reason) > 1 and not skip_bad:
-        reasons = {f"{bad.place}, answer {bad.id!r}": reason for reason, bad in reversed(first_by_reason.items())}
+        reasons = {
+            f"{bad.place}, answer {quote_text(bad.id)}": reason for reason, bad in reversed(first_by_reason.items())
+        }
         raise BadInput(
             f"{path}: {len(unfit)} answers cannot be judged, those to {format_reasons(reasons)}\n{SKIP_BAD_HINT}"
         )
@@ -155,7 +158,7 @@ def prepare_job(
         first = unfit[0]
         more_note = f" (and {len(unfit) - 1} more)" if len(unfit) > 1 else ""
         location = f"{path}, {first.place}, " if path else ""
-        raise BadInput(f"{location}answer {first.id!r}{more_note}: {first.reason}; {SKIP_BAD_HINT}")
+        raise BadInput(f"{location}answer {quote_text(first.id)}{more_note}: {first.reason}; {SKIP_BAD_HINT}")
 
     bad += unfit
     unfit_ids = {answer.id for answer in unfit}

@@ -20,6 +20,7 @@ from haloforge.config.former_keys import FORMER_KEYS
 from haloforge.config.other_names import translate_keys
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.sealing import unseal_secrets
 from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.core.strict_yaml import parse_yaml
@@ -256,7 +257,7 @@ def parse_setting(text: str, option: str = "--set", example: str = "training.lea
     """Parse the `a.b=value` that was typed after `option`. The value is read as YAML."""
     path, equals, value = text.partition("=")
     if not equals or not path.strip():
-        raise BadInput(f"{option} needs key=value, for example {option} {example}; got {text!r}")
+        raise BadInput(f"{option} needs key=value, for example {option} {example}; got {quote_text(text)}")
     return FORMER_KEYS.get(path.strip(), path.strip()), parse_yaml(value, f"{option} {text}: the value")
 
 
@@ -283,9 +284,9 @@ def _error_text(kind: type[BaseModel], error: ValidationError, sources: Mapping[
                 [RENAMED_KEYS[where]] if where in RENAMED_KEYS else get_close_matches(where, list_keys(kind), 1, 0.5)
             )
             hint = f"; did you mean {suggestions[0]!r}?" if suggestions else ""
-            lines.append(f"{source}: unknown key {where!r}{hint}")
+            lines.append(f"{source}: unknown key {quote_text(where)}{hint}")
         else:
-            got = "" if isinstance(problem["input"], dict) else f" (got {problem['input']!r})"
+            got = "" if isinstance(problem["input"], dict) else f" (got {quote_text(problem['input'])})"
             lines.append(f"{source}: {where}: {problem['msg'].removeprefix('Value error, ')}{got}")
     return "\n  ".join(lines)
 

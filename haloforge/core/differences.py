@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from haloforge.core.escapes import quote_text
+
 
 def list_differences(old: Mapping[str, Any], new: Mapping[str, Any], prefix: str = "") -> list[str]:
     """Return a line `key: old → new` for every leaf that differs."""
@@ -15,5 +17,5 @@ def list_differences(old: Mapping[str, Any], new: Mapping[str, Any], prefix: str
         if isinstance(before, Mapping) and isinstance(after, Mapping):
             lines += list_differences(before, after, f"{prefix}{key}.")
         elif before != after:
-            lines.append(f"{prefix}{key}: {before!r} → {after!r}")
+            lines.append(f"{prefix}{key}: {quote_text(before)} → {quote_text(after)}")
     return lines

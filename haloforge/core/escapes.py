@@ -28,8 +28,11 @@ def escape_control_characters(text: str) -> str:
     return CONTROL_CHARACTER.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
-def quote_text(text: str) -> str:
+def quote_text(text: object) -> str:
     """Like `repr`, but for text in any script. Blanks that pass for a space or for nothing stay escaped."""
+    if not isinstance(text, str):
+        return repr(text)
+
     quote = '"' if "'" in text and '"' not in text else "'"
     body = _ESCAPED_IN_QUOTES.sub(lambda match: repr(match[0])[1:-1], text).replace(quote, f"\\{quote}")
     return f"{quote}{escape_control_characters(body)}{quote}"

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 
 BUILTIN_PREFIX = "builtin:"
 """Prefix of a path that haloforge makes itself on first use, under HALOFORGE_HOME."""
@@ -60,7 +61,7 @@ def find_input(path: str, what: str, fits: Callable[[Path], bool] = Path.exists)
     for candidate in tried:
         if fits(candidate):
             return candidate
-    raise BadInput(f"{what} {path!r} not found; looked at {', '.join(map(str, tried))}")
+    raise BadInput(f"{what} {quote_text(path)} not found; looked at {', '.join(map(str, tried))}")
 
 
 def locate_cached_model(digest: str) -> Path:

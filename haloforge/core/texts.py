@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.escapes import quote_text
 
 _log = logging.getLogger(__name__)
 
@@ -133,7 +134,7 @@ def read_any_text(path: Path, what: str) -> str:
             raise
     text = data.decode(guess, "replace")
     example = next(word for word in text.split(" ") if not word.isascii())[:40]
-    _log.warning("%s is read as %s; if %r looks wrong, save it as UTF-8", path, guess, example)
+    _log.warning("%s is read as %s; if %s looks wrong, save it as UTF-8", path, guess, quote_text(example))
     return text
 
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from haloforge.core import records as r
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import COMPILE_ERROR, PASSED, UNDECIDED, Answer, Task, VerifyResult
 from haloforge.data.counterexamples import RUN_CPU_S, CounterexampleFinder
 from haloforge.data.mining.gate import REFUSES_REFERENCE, Gate
@@ -286,7 +287,7 @@ def describe_findings(findings: Sequence[AuditFinding]) -> Iterator[str]:
         first = finding.weaknesses[0]
         example = f"such as {first.description}"
         if first.input is not None:
-            example += f" (wrong on {first.input[:80]!r})"
+            example += f" (wrong on {quote_text(first.input[:80])})"
         yield f"  {finding.id}: accepts {len(finding.weaknesses)} of {finding.tried}, {example}"
     if len(weak) > _MAX_LISTED:
         yield f"  and {len(weak) - _MAX_LISTED} more"

@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass
 
+from haloforge.core.escapes import quote_text
 from haloforge.data.likeness import group_near_duplicates, list_ngrams, normalise_text
 
 MIN_SHARED_WORDS = 10
@@ -175,7 +176,7 @@ def find_leaks(
         needed = max(evidence_counts[name] / 2, min(3, index.ngram_counts[name])) if one_author else 1
         if count >= needed:
             example = next(ngram for ngram in ngrams if name in evidence[ngram])
-            leaks.append(Leak(text_index, f"{words} words in a row: {example[:80]!r}", name))
+            leaks.append(Leak(text_index, f"{words} words in a row: {quote_text(example[:80])}", name))
     return leaks
 
 

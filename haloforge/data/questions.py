@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.core.texts import read_any_text
 from haloforge.judge.languages.sql.databases import store_database
@@ -324,4 +325,4 @@ def _choose_references(queries: Sequence[str], file: Path) -> list[str]:
 
 
 def _join(names: Iterable[str]) -> str:
-    return " and ".join(map(repr, names))
+    return " and ".join(map(quote_text, names))

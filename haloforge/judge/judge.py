@@ -23,6 +23,7 @@ from typing import Any
 
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, RunStopped
+from haloforge.core.escapes import quote_text
 from haloforge.core.long_numbers import to_json
 from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
 from haloforge.judge.answers.detect import languages_of
@@ -108,7 +109,7 @@ class Judge:
         """Return why the verifier cannot judge answers to this task, or "" if it can. Missing tools do not count."""
         try:
             if reason := self.verifier.untrusted([task])[0]:
-                return f"with trust=split answers to prompt {task.id!r} cannot be judged: {reason}"
+                return f"with trust=split answers to prompt {quote_text(task.id)} cannot be judged: {reason}"
             self.verifier.check([task])
 
             languages = languages_of([task]) if task.place else self.list_languages([task])
@@ -223,7 +224,7 @@ class Judge:
             if self.needs_tests and not task.has_checks and not says_no_tests(row):
                 raise BadInput(
                     "the row has no tests, so every answer that compiles would pass; it has "
-                    f'{", ".join(map(repr, row))}. Add tests, or "tests_kind": "compile_only" if that is meant'
+                    f'{", ".join(map(quote_text, row))}. Add tests, or "tests_kind": "compile_only" if that is meant'
                 )
         except BadInput as e:
             task_name = next((row[name] for name in ("id", "task_id", "index", "prompt") if name in row), None)

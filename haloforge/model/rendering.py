@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from haloforge.config.blocks import TEMPLATE_TEXT_KEY
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.gaps import find_gap
 from haloforge.core.records import NO_TOOL_USE, Form, Task, ToolCall, ToolUse, Turn
 from haloforge.judge.tasks.messages import format_messages
@@ -415,9 +416,9 @@ def _cut_prompt(prompt: str, conversation: str, answer: str) -> str:
 
     if reply is None or thought not in reply:
         raise BadInput(
-            f"the model's chat template has no place for the thought of the answer {answer[:40]!r} behind a prompt "
-            f"that ends in {prompt[-30:]!r}: set model.chat_template_kwargs.enable_thinking to true, if the template "
-            "knows it, or take the thoughts out of the answers"
+            f"the model's chat template has no place for the thought of the answer {quote_text(answer[:40])} behind a "
+            f"prompt that ends in {quote_text(prompt[-30:])}: set model.chat_template_kwargs.enable_thinking to true, "
+            "if the template knows it, or take the thoughts out of the answers"
         )
     return reply
 

@@ -13,9 +13,13 @@ import yaml
 
 from haloforge.api.arguments import Settings
 from haloforge.config import SftConfig
+from haloforge.core.differences import list_differences
+from haloforge.core.errors import BadInput
 from haloforge.core.escapes import escape_control_characters, format_json, quote_text
+from haloforge.core.paths import find_input
 from haloforge.core.strict_yaml import format_yaml
 from haloforge.judge.tasks.files import shorten
+from haloforge.judge.tasks.prompts import read_prompts
 
 SCRIPTS = (
     "杭州\u3000東京",
@@ -45,6 +49,20 @@ def test_what_is_formatted_parses_to_the_same_text(format_text):
 def test_a_message_shows_an_object_as_the_file_has_it_and_a_false_space_as_an_escape():
     assert shorten({"城市": "杭\n州"}) == '{"城市": "杭\\n州"}'
     assert shorten("5\xa0") == "'5\\xa0'"
+
+
+def test_messages_quote_ids_columns_paths_and_settings_as_they_are_written(tmp_path):
+    text = "".join(SCRIPTS)
+    file = tmp_path / "tasks.jsonl"
+    repeated_id = [{"id": text, "prompt": prompt, "answer": "1"} for prompt in "ab"]
+    for rows in (repeated_id, [{text: "a"}]):
+        file.write_text("".join(json.dumps(row) + "\n" for row in rows))
+        with pytest.raises(BadInput, match=f"'{text}'"):
+            read_prompts(file)
+
+    with pytest.raises(BadInput, match=f"'{text}' not found"):
+        find_input(text, "prompts")
+    assert list_differences({"system_prompt": None}, {"system_prompt": text}) == [f"system_prompt: None → '{text}'"]
 
 
 def test_the_file_of_a_list_of_rows_keeps_the_name_by_which_stored_runs_know_it(tmp_path):

@@ -6,6 +6,7 @@ import logging
 from collections.abc import Iterable, Mapping, Sequence
 
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.data.grouping import group_tasks, join_turns, write_question
 from haloforge.data.likeness import normalise_text
@@ -50,7 +51,9 @@ def drop_leaks(
 
     leaks = find_leaks(texts, held_out_texts, one_author=True, skips_boilerplate=skips_boilerplate)
     if leaks:
-        example = f"{ids[leaks[0].text_index]!r} resembles {leaks[0].measured_name!r} ({leaks[0].reason})"
+        example = (
+            f"{quote_text(ids[leaks[0].text_index])} resembles {quote_text(leaks[0].measured_name)} ({leaks[0].reason})"
+        )
         if len(leaks) == len(ids):
             raise BadInput(
                 f"every prompt is a near-duplicate of a held-out one; {example}. Hold out other tasks (haloforge data "

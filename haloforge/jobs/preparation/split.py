@@ -11,6 +11,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 
 from haloforge.config import RaftConfig
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.data.grouping import group_tasks
 from haloforge.data.history import TaskHistory
@@ -173,12 +174,12 @@ def find_seen_tasks(
         if ids:
             seen[name] = ids
             log.warning(
-                "%d of the %d tasks of the set %s are left out of it, such as %r: the starting model was trained%s on "
+                "%d of the %d tasks of the set %s are left out of it, such as %s: the starting model was trained%s on "
                 "them or on near-duplicates",
                 len(ids),
                 len(role_of),
                 name,
-                ids[0],
+                quote_text(ids[0]),
                 "" if name == validation_set else " or validated",
             )
     return seen

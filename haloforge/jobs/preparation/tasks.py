@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.files import RowFile
 from haloforge.core.records import Task, ToolUse, Turn
 from haloforge.core.texts import read_text
@@ -140,7 +141,8 @@ def _check_distinct(sets: Mapping[str, Mapping[str, Task]]) -> None:
         for id_ in group:
             if id_ in owner:
                 raise BadInput(
-                    f"prompt id {id_!r} is in two evaluation sets, {owner[id_]!r} and {name!r}; give each its own id"
+                    f"prompt id {quote_text(id_)} is in two evaluation sets, {owner[id_]!r} and {name!r}; "
+                    "give each its own id"
                 )
             owner[id_] = name
 

@@ -9,6 +9,7 @@ from contextlib import aclosing, closing
 
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Episode, Task
 from haloforge.judge.tools import environment_reward
 from haloforge.judge.tools.built_in import BuiltInTools
@@ -56,7 +57,9 @@ def offer_tools(config: RaftConfig, tasks: Mapping[str, Task]) -> dict[str, Task
     with closing(BuiltInTools(settings.limits)) as built_in:
         for task in tasks.values():
             if task.images or task.place:
-                raise BadInput(f"task {task.id!r} has images or is part of a project, so it cannot be given tools")
+                raise BadInput(
+                    f"task {quote_text(task.id)} has images or is part of a project, so it cannot be given tools"
+                )
             for name in settings.built_in_names:
                 built_in.check(name, task)
     return {id_: task.with_schemas(users_tools.list_schemas(task)) for id_, task in tasks.items()}

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from haloforge.config import RaftConfig
 from haloforge.config.idle import ON_POLICY_KEYS, Rule, list_training_rules, warn_of_idle_settings
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.demo.folder import DemoStart
 from haloforge.jobs.preparation.prompt_language import describe_missing_hints
@@ -104,9 +105,9 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
     untrainable = [id_ for id_, task in prepared.tasks.items() if _is_only_parsed(config, task)]
     if untrainable:
         problem = (
-            f"{len(untrainable)} of {len(prepared.tasks)} tasks, such as {untrainable[0]!r}, can never be trained "
-            "on: they have no tests, and in their language an answer without tests is only parsed. Give them `tests` "
-            "(docs/reference/tasks.md)"
+            f"{len(untrainable)} of {len(prepared.tasks)} tasks, such as {quote_text(untrainable[0])}, can never be "
+            "trained on: they have no tests, and in their language an answer without tests is only parsed. Give them "
+            "`tests` (docs/reference/tasks.md)"
         )
         if len(untrainable) == len(prepared.tasks):
             raise BadInput(problem)

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Task
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.tasks.files import shorten
@@ -118,7 +119,9 @@ def read_answers(
                 name = str(row["task_id"])
                 answer = replace(answer, id=f"{name}#{next(counts[name])}")
             if answer.id in places:
-                raise BadInput(f"id {answer.id!r} is also that of {places[answer.id]}; give each answer its own id")
+                raise BadInput(
+                    f"id {quote_text(answer.id)} is also that of {places[answer.id]}; give each answer its own id"
+                )
         except BadInput as e:
             report_bad_row(place, str(e), row.get("id"))
             continue
@@ -189,7 +192,7 @@ def _describe_named_task(row: dict[str, Any]) -> str:
         return ""
     for key in ("task_id", "prompt_id"):
         if row.get(key) is not None:
-            return f"{key} {row[key]!r}"
+            return f"{key} {quote_text(row[key])}"
     return ""
 
 
@@ -202,7 +205,7 @@ def _choose_answer_field(row: dict[str, Any]) -> str:
     if not answer_fields:
         raise BadInput(
             'the row has no answer: "code" (judged as it stands) or "completion" (raw model text) is missing; it has '
-            + (", ".join(map(repr, row)) or "nothing")
+            + (", ".join(map(quote_text, row)) or "nothing")
         )
 
     # Some datasets, such as MBPP, keep their own solution in `code`. Another answer field then takes priority.
@@ -270,12 +273,13 @@ def _find_named_task(row: dict[str, Any], tasks: Mapping[str, Task]) -> Task:
         if str(row[key]) in tasks:
             return tasks[str(row[key])]
 
-    first_id = repr(next(iter(tasks)))
+    first_id = quote_text(next(iter(tasks)))
     expected = (
         f"one of the {len(tasks)} prompts, such as {first_id}" if len(tasks) > 1 else f"the only prompt, {first_id}"
     )
     if not present_keys:
         raise BadInput(f'"task_id" is missing; it must name the prompt that this is an answer to: {expected}')
     raise BadInput(
-        f"{present_keys[0]} is {row[present_keys[0]]!r}, but there is no prompt with this id; expected {expected}"
+        f"{present_keys[0]} is {quote_text(row[present_keys[0]])}, but there is no prompt with this id; "
+        f"expected {expected}"
     )

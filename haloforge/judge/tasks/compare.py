@@ -18,6 +18,7 @@ from functools import lru_cache
 from itertools import islice, repeat
 
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.judge.profiles import CompareRule as CompareRule
 from haloforge.judge.profiles import get_profile
@@ -87,7 +88,7 @@ def explain_unusable(expected: str, by: CompareRule) -> str:
         try:
             re.compile(expected)
         except (re.error, OverflowError, RecursionError) as e:
-            return f"expected output {expected[:60]!r} is not a valid regular expression: {e}"
+            return f"expected output {quote_text(expected[:60])} is not a valid regular expression: {e}"
     return ""
 
 

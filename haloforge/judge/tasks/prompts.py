@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Literal
 
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import MIN_CPU_S, REWARD_KIND, Origin, Task, ToolUse, Turn
 from haloforge.judge.languages.sql import rows as sql_rows
 from haloforge.judge.profiles import PROFILES
@@ -108,7 +109,7 @@ def read_prompts(
         untested_rows.add(place, row, task)
         if tasks.get(task.id, task) != task:
             raise BadInput(
-                f"{path}, {place}: id {task.id!r} is also that of {first_places[task.id]}, "
+                f"{path}, {place}: id {quote_text(task.id)} is also that of {first_places[task.id]}, "
                 "but the two rows differ; give each prompt its own id"
             )
 
@@ -180,7 +181,7 @@ def parse_prompt(row: Row, folder: Path = Path(), keep_unread: KeepUnread = Fals
         )
     task = parse_task(row, folder, keep_unread)
     if not task.text.strip():
-        field_names = ", ".join(map(repr, row)) or "nothing"
+        field_names = ", ".join(map(quote_text, row)) or "nothing"
         raise BadInput(f'the row has no text: "prompt" (or "text") is missing or empty; it has {field_names}')
     return task
 

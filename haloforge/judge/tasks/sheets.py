@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.texts import check_unpacked_size
 
 Line = tuple[int, list[str]]
@@ -103,7 +104,7 @@ def parse_headings(line: Line, path: Path) -> list[str]:
     names = [re.sub(r"[\s-]+", "_", cell.strip().lower()) for cell in cells]
     for name in names:
         if name and names.count(name) > 1:
-            raise BadInput(f"{path}, line {number}: the header names {name!r} twice")
+            raise BadInput(f"{path}, line {number}: the header names {quote_text(name)} twice")
     return names
 
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.tasks.field_names import names_an_answer, to_snake_case
 from haloforge.judge.tasks.files import Row, shorten
@@ -92,7 +93,7 @@ def refuse_unread_tests(row: Row, read_fields: tuple[str, ...]) -> None:
             'belongs into "reference", and what must hold for it into "tests" (docs/reference/tasks.md)'
         )
     raise UnreadTests(
-        f"the row has {', '.join(map(repr, unread))}, which haloforge does not read, but no tests. What must "
+        f"the row has {', '.join(map(quote_text, unread))}, which haloforge does not read, but no tests. What must "
         'hold for a right answer belongs into "tests" (docs/reference/tasks.md), '
         'a right program into "reference", a final answer such as 42 into "answer"; '
         'add "tests_kind": "compile_only" if answers need only compile'

@@ -14,6 +14,7 @@ from typing import Any
 
 import yaml
 
+from haloforge.core.escapes import quote_text
 from haloforge.core.strict_yaml import StrictLoader, parse_yaml_documents
 
 _log = logging.getLogger(__name__)
@@ -62,7 +63,7 @@ def read_yaml_rows(text: str, path: Path) -> Iterator[tuple[str, Any]]:
 def _list_rows(document: Any, path: Path) -> list[Any]:
     if isinstance(document, dict) and isinstance(document.get("tasks"), list):
         if other_keys := [key for key in document if key != "tasks"]:
-            _log.warning('%s: only "tasks" is read, and not %s', path, ", ".join(map(repr, other_keys)))
+            _log.warning('%s: only "tasks" is read, and not %s', path, ", ".join(map(quote_text, other_keys)))
         document = document["tasks"]
     if document is None:
         return []

@@ -12,6 +12,7 @@ from typing import Any
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.judge import sandbox
 from haloforge.judge.answers.detect import parse_language
@@ -73,11 +74,11 @@ class BuiltInTools:
         """Raise BadInput if the tool cannot serve the task, and MissingTool if this machine cannot run it."""
         language = find_language(task)
         if name == "sql" and not task.database:
-            raise BadInput(f'the tool sql needs SQL tasks with a "database", and task {task.id!r} is none')
+            raise BadInput(f'the tool sql needs SQL tasks with a "database", and task {quote_text(task.id)} is none')
         if name == "run" and language not in self._runner.rows:
             raise BadInput(
                 f'the tool run needs tasks with a "language", one of {", ".join(self._runner.rows)}; '
-                f"task {task.id!r} has {language or 'none'}"
+                f"task {quote_text(task.id)} has {language or 'none'}"
             )
         self._runner.prepare([str(language)] if name == "run" else [])
 

@@ -14,6 +14,7 @@ from typing import Any, Protocol, TypeVar
 
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import HaloforgeError, RunStopped
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task, ToolCall
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.judge.tools import worker
@@ -116,7 +117,7 @@ class _Session:
             reason = f"it did not return within {self._settings.timeout_s:g} s (episodes.timeout_s)"
         except (ProcessFailed, HaloforgeError) as e:
             reason = str(e)
-        raise RunStopped(f"the environment's {method} failed on task {self._task.id!r}: {reason}")
+        raise RunStopped(f"the environment's {method} failed on task {quote_text(self._task.id)}: {reason}")
 
 
 def _make_row(task: Task) -> dict[str, Any]:

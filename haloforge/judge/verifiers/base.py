@@ -26,7 +26,7 @@ from typing import Any, Self
 from haloforge.core import records as r
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, SandboxFault
-from haloforge.core.escapes import CONTROL_CHARACTER
+from haloforge.core.escapes import CONTROL_CHARACTER, quote_text
 from haloforge.core.former_names import accept_former_names
 from haloforge.core.long_numbers import from_json, to_json, write_literal
 from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
@@ -288,7 +288,7 @@ def verdict(verifier: Verifier, answer: Answer) -> VerifyResult:
 
 def make_lost_verdict(what: str, task: Task, error: str) -> VerifyResult:
     """Return the `infra_error` for a fault of the user's own code. It names the row, which is often the cause."""
-    messages = hide_secrets({"details": f"{what} on task {task.id!r}" if task.id else what, "error": error})
+    messages = hide_secrets({"details": f"{what} on task {quote_text(task.id)}" if task.id else what, "error": error})
     return VerifyResult(False, None, status=INFRA_ERROR, level="custom", trust="custom", **messages)
 
 
@@ -375,7 +375,7 @@ def format_reasons(reasons: Mapping[str, str]) -> str:
     """Format the first few tasks with their reasons, and log the rest."""
     if len(reasons) == 1:
         ((name, reason),) = reasons.items()
-        return f"prompt {name!r}: {reason}"
+        return f"prompt {quote_text(name)}: {reason}"
     lines = [f"  {name}: {reason}" for name, reason in reasons.items()]
     for line in lines[_MAX_LISTED_TASKS:]:
         log.debug("also%s", line)

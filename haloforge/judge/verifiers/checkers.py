@@ -23,6 +23,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from haloforge.core.errors import MissingTool, SandboxFault
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Case, Checker
 from haloforge.judge import sandbox
 from haloforge.judge.answers.assemble import SOURCE_FILES
@@ -119,7 +120,7 @@ def _open_r1(outcome: Outcome, full_score: float | None) -> CheckerAnswer:
     score = _number(outcome.stdout.strip())
     if score is None:
         printed = make_printable(outcome.stdout, 60)
-        return CheckerAnswer(None, f"printed {printed!r}; expected a number from 0 to 1", is_broken=True)
+        return CheckerAnswer(None, f"printed {quote_text(printed)}; expected a number from 0 to 1", is_broken=True)
     return _make_scored_answer(score, 1.0, _words(outcome.stderr))
 
 

@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from haloforge.core.errors import BadInput, HaloforgeError
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import SCORED, UNKNOWN, Answer, Task, VerifyResult
 from haloforge.core.secrecy import hide_secrets
 from haloforge.judge.verifiers.arguments import list_parameters
@@ -72,8 +73,9 @@ class RewardVerifier(Verifier):
                 missing = function.list_missing(task, self._settings)
                 if missing:
                     raise BadInput(
-                        f"reward {function.name} needs {', '.join(map(repr, missing))}, which task {task.id!r} lacks; "
-                        f"its columns are {', '.join(map(repr, task.metadata)) or 'none'}"
+                        f"reward {function.name} needs {', '.join(map(quote_text, missing))}, "
+                        f"which task {quote_text(task.id)} lacks; "
+                        f"its columns are {', '.join(map(quote_text, task.metadata)) or 'none'}"
                     )
 
     def verify(self, code: str, task: Task | None = None, *, as_it_stands: bool = False) -> VerifyResult:

@@ -15,6 +15,7 @@ from typing import Any, Literal
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Case, Task, VerifyResult
 from haloforge.judge.answers.assemble import SOURCE_FILES
 from haloforge.judge.answers.detect import parse_language
@@ -126,9 +127,11 @@ class RemoteMSVCVerifier(Verifier):
         refuse_answers(self.name, prompts)
         for task in prompts:
             if reason := self._refusal(task):
-                raise BadInput(f"verifier msvc cannot judge prompt {task.id!r}, which has {reason}")
+                raise BadInput(f"verifier msvc cannot judge prompt {quote_text(task.id)}, which has {reason}")
             if task.cflags:
-                raise BadInput(f"prompt {task.id!r} has cflags, which cl does not get; use verifier.args.flags")
+                raise BadInput(
+                    f"prompt {quote_text(task.id)} has cflags, which cl does not get; use verifier.args.flags"
+                )
             self.required_tools(task.language or "any")
 
     def _refusal(self, task: Task) -> str:

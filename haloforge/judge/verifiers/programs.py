@@ -359,15 +359,15 @@ class ProgramVerifier(Verifier):
         rows = {name: self.rows[name] for name in languages_of([task]) if name in self.rows}
         flag_errors = [self.builder.explain_refused_flags(self.box, row, task) for row in rows.values()]
         if flag_errors and all(flag_errors):  # if the language is open, one compiler that accepts them is enough
-            return f"prompt {task.id!r} has {flag_errors[-1]}"
+            return f"prompt {quote_text(task.id)} has {flag_errors[-1]}"
 
         for language, row in rows.items():
             reason = self.refusal(task, row) or self._explain_untestable(task, language, row)
             if reason:
-                return f"verifier {self.name} cannot judge prompt {task.id!r}, which has {reason}"
+                return f"verifier {self.name} cannot judge prompt {quote_text(task.id)}, which has {reason}"
 
         if self.cases(task) is None:
-            return f"verifier {self.name} needs test cases, and prompt {task.id!r} has none; give it tests"
+            return f"verifier {self.name} needs test cases, and prompt {quote_text(task.id)} has none; give it tests"
         return ""
 
     def _explain_untestable(self, task: Task, language: str, row: Language) -> str:

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Form, Sample, SampleRequest, Turn
 from haloforge.judge.tasks.messages import THOUGHT_FIELDS, add_thought
 from haloforge.judge.tools.runner import Tools
@@ -64,8 +65,8 @@ class _TokenPlayer:
         room = request.max_new_tokens - max(0, after - before)
         if room < 1:
             raise BadInput(
-                f"the environment's reset returned {after - before} tokens for task {task.id!r}, and an episode may "
-                f"have {request.max_new_tokens}: raise generation.max_new_tokens"
+                f"the environment's reset returned {after - before} tokens for task {quote_text(task.id)}, and an "
+                f"episode may have {request.max_new_tokens}: raise generation.max_new_tokens"
             )
         self._request = replace(request, task=task, max_new_tokens=room)
 

@@ -13,6 +13,7 @@ from typing import Any
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Solution, Task, VerifyResult
 from haloforge.judge.answers.final_answer import find_final_answer, remove_markup
 from haloforge.judge.answers.turns import remove_thoughts
@@ -195,7 +196,7 @@ class VisionVerifier(Verifier):
 
 
 def _quote(text: str) -> str:
-    return repr(make_printable(text, _MAX_QUOTED_CHARACTERS))
+    return quote_text(make_printable(text, _MAX_QUOTED_CHARACTERS))
 
 
 def read_answer(text: str, as_it_stands: bool = False) -> str:

@@ -262,6 +262,11 @@ def test_the_right_answers_can_be_judged_in_place_of_a_models(tmp_path):
     ]
 
 
+def test_a_hub_id_with_a_split_is_told_its_spelling():
+    with pytest.raises(BadInput, match="lab/pictures:split=test"):
+        load_image_tasks("lab/pictures", "test")
+
+
 def test_vlm_refuses_to_train_on_what_is_measured_with(haloforge):
     assert "mathvista    evaluation only" in haloforge("vlm", "datasets")
     assert "humaneval" not in haloforge("vlm", "datasets")

@@ -102,7 +102,7 @@ def test_results_and_failures_go_back_as_messages_and_are_counted(service):
     asked = len(service.asked)
     run(service, "--tools=store.py", "--tools=python")
     assert len(service.asked) == asked
-    assert "tools_digest" in run(service, "--tools=store.py", exit_code=2)
+    assert "tools were added, removed or changed" in run(service, "--tools=store.py", exit_code=2)
 
 
 @pytest.mark.parametrize(

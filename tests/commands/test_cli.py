@@ -73,7 +73,7 @@ def test_the_help_of_raft_train_has_the_flags_that_people_set():
 )
 def test_listed_and_unlisted_flags_of_raft_train_set_their_keys(flag, key, value, monkeypatch, tmp_path):
     checked = []
-    monkeypatch.setattr("haloforge.jobs.raft.dry_run", lambda resolved, fresh: checked.append(resolved.config))
+    monkeypatch.setattr("haloforge.jobs.raft.dry_run", lambda resolved, *_: checked.append(resolved.config))
     CliRunner().invoke(app, ["raft", "train", "--dry-run", "--output", str(tmp_path / "run"), flag])
     (config,) = checked
     assert attrgetter(key)(config) == value

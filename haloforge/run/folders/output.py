@@ -54,8 +54,8 @@ DECIDED_KEYS = (
 DEMO_CONFIG = "demo.yaml"
 EARLIER_DEMO_VALUES = {"raft.samples_per_prompt": 4, "training.learning_rate": 1e-3}
 """The demo config's values in version 0.1.0 that have since changed. Runs of that version resume with them."""
-TASK_DIGESTS = ("prompts_digest", "data_digest", "tools_digest")
-"""The keys of an identity that stand for the tasks or rows."""
+TASK_DIGESTS = {"prompts_digest": "tasks", "data_digest": "rows", "tools_digest": "tools"}
+"""The keys of an identity that stand for what is trained on, with their names in messages."""
 STORED_SOURCE = "run folder"
 PYTHON_SOURCE = "Python arguments"
 ConfigT = TypeVar("ConfigT", bound=RaftConfig | SftConfig)
@@ -244,11 +244,12 @@ class OutputFolder:
         if before is None:
             return
         changed = list_differences(seal_secrets(before), now)
-        settings = [line for line in changed if not line.startswith(TASK_DIGESTS)]
-        if len(settings) < len(changed):
+        settings = [line for line in changed if not line.startswith(tuple(TASK_DIGESTS))]
+        inputs = [name for key, name in TASK_DIGESTS.items() if any(line.startswith(key) for line in changed)]
+        if inputs:
             others = "".join(f"\n  {line}" for line in settings)
             raise OtherTasks(
-                f"{self.path} cannot be resumed, because tasks or rows were added, removed or changed since it began"
+                f"{self.path} cannot be resumed, because {' and '.join(inputs)} were added, removed or changed"
                 + (f", and so were these settings:{others}" if others else ".")
                 + "\nTo start over, use --fresh, which moves it aside, or choose another --output."
             )

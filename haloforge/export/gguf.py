@@ -6,6 +6,7 @@ import importlib.util
 import json
 import logging
 import os
+import re
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -28,9 +29,13 @@ import sys, xllamacpp
 settings = xllamacpp.CommonParams()
 settings.model.path, settings.n_ctx, settings.n_parallel, settings.warmup = sys.argv[1], 256, 1, False
 settings.cpuparams.n_threads = 1
-reply = xllamacpp.Server(settings).handle_completions({"prompt": [1], "max_tokens": 1, "grammar": 'root ::= "a"'})
-sys.exit(0 if "choices" in reply else str(reply))
+server = xllamacpp.Server(settings)
+for token in sys.argv[2:]:
+    reply = server.handle_completions({"prompt": [int(token)], "max_tokens": 1, "grammar": 'root ::= "a"'})
+    if "choices" not in reply:
+        print("not a number after", token)
 """
+"""Loads a file, and asks it one prompt of one token for each further argument. A grammar fails on logits of NaN."""
 _SET_METADATA = """
 import gguf, json, sys
 reader = gguf.GGUFReader(sys.argv[1], "r+")
@@ -134,11 +139,28 @@ def quantise(source: Path, target: Path, kind: str, quantiser: Sequence[str]) ->
         log.info("%s", fallbacks[0].strip())
 
 
-def load_gguf(file: Path) -> None:
-    """Load the file and compute one token, in a process of its own, because llama.cpp may abort. Raises RunStopped."""
+def load_gguf(file: Path, model: Path) -> None:
+    """Load the model's file and compute with it, in a process of its own, because llama.cpp may abort.
+
+    A prompt's first token has by far the largest activations. Those of granite-4.0-350m can exceed what f16 holds.
+
+    Raises:
+        RunStopped: the file does not load, or gives no numbers for a prompt as in training.
+    """
     if importlib.util.find_spec("xllamacpp") is None:
         log.warning("%s was not test-loaded, because this Python lacks %s", file.name, llama_cpp.PACKAGE)
         return
-    process = run_program(sys.executable, "-c", _LOAD_GGUF, file)
+
+    tokenizer = load_tokenizer(model)
+    as_in_training = str(render_prompt(tokenizer, "x")[0])
+    plain_text = str(tokenizer.encode("The")[0])
+    process = run_program(sys.executable, "-c", _LOAD_GGUF, file, as_in_training, plain_text)
     if process.returncode:
         raise RunStopped(f"llama.cpp cannot load {file.name}: {explain_failure(process)}")
+
+    failed_tokens = re.findall(r"not a number after (\d+)", process.stdout)
+    advice = "; the usual cause is an overflow of f16, which --quantize q8_0 avoids" if "f16" in file.name else ""
+    if as_in_training in failed_tokens:
+        raise RunStopped(f"llama.cpp computes NaN with {file.name}{advice}")
+    if failed_tokens:
+        log.warning("llama.cpp computes NaN with %s if a prompt lacks the chat template%s", file.name, advice)

@@ -210,7 +210,7 @@ class _GgufFiles:
 
     def _load(self, kind: str) -> Path:
         if kind not in self._loaded:
-            gguf.load_gguf(self._make(kind))
+            gguf.load_gguf(self._make(kind), self._model)
             self._loaded.add(kind)
         return self._files[kind]
 

@@ -47,7 +47,7 @@ def test_the_smallest_file_that_keeps_the_gain_stays(tmp_path, monkeypatch, home
     monkeypatch.setattr(gguf, "find_tools", lambda *_: gguf.Tools(tmp_path, ()))
     monkeypatch.setattr(gguf, "convert_model", lambda model, file, converter: file.write_text("f16"))
     monkeypatch.setattr(gguf, "quantise", lambda whole, file, kind, quantiser: file.write_text(kind))
-    monkeypatch.setattr(gguf, "load_gguf", lambda file: loaded.append(file.read_text()))
+    monkeypatch.setattr(gguf, "load_gguf", lambda file, model: loaded.append(file.read_text()))
     monkeypatch.setattr(judging, "answer_by_llama_cpp", lambda source, file, model: file.read_text())
     monkeypatch.setattr(judging, "judge_answers", lambda source, kind: make_outcomes({"task": rates[kind]}, {}))
     model, out = str(build_model(tmp_path / "m", "llama")), tmp_path / "out"
@@ -78,6 +78,13 @@ def test_a_file_that_llama_cpp_cannot_load_stops_the_export_also_without_a_check
     with pytest.raises(RunStopped, match=r"cannot load m-f16\.gguf: .*unknown model architecture"):
         job.export_model(str(model), "gguf", str(tmp_path / "out"), check=False)
     assert sorted(file.name for file in (tmp_path / "out").iterdir()) == ["LICENSE.txt", "Modelfile", "m-f16.gguf"]
+
+
+@pytest.mark.long
+def test_granites_f16_file_is_exported_with_a_warning_of_its_overflow(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", False)
+    job.export_model("ibm-granite/granite-4.0-350m", "gguf", str(tmp_path / "out"), check=False)
+    assert "if a prompt lacks the chat template" in caplog.text
 
 
 @pytest.mark.parametrize("chat", [False, True])

@@ -52,6 +52,7 @@ nav:
       - guides/assistants.md
       - guides/own-reward.md
       - guides/tools.md
+      - guides/functions-to-ollama.md
       - guides/extending.md
       - guides/troubleshooting.md
   - Concepts:

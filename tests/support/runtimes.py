@@ -72,6 +72,7 @@ def split_off_thoughts(messages, key):
 class Ollama:
     def __init__(self, environment):
         self._environment = environment
+        self.address = environment["OLLAMA_HOST"]
 
     def create(self, folder):
         """Make the model of an export's folder the one that answers."""
@@ -81,7 +82,7 @@ class Ollama:
     def post(self, route, **request):
         options = {"temperature": 0, "repeat_penalty": 1, "num_predict": MAX_TOKENS, "num_ctx": 2048, "num_thread": 1}
         body = {"model": "mine", "stream": False, "options": options, **request}
-        return _post(self._environment["OLLAMA_HOST"], f"api/{route}", body)
+        return _post(self.address, f"api/{route}", body)
 
     def render(self, turns, tools=None, **request):
         return self._chat(turns, tools, _debug_render_only=True, **request)["_debug_info"]["rendered_template"]

@@ -19,8 +19,8 @@ TEMPLATES = {
     "qwen3-coder": ["qwen3_coder"],
     "qwen3": ["qwen3"],
     "qwen3.5": ["qwen3_5_think", "qwen3_5_nothink"],
-    "qwen3.6": ["qwen3_6_v2"],
-    "qwen3.8": ["qwen3_8_v2"],
+    "qwen3.6": ["qwen3_6"],
+    "qwen3.8": ["qwen3_8"],
     "deepseek-coder": [
         "<｜begin▁of▁sentence｜>{}### Instruction:\n{}\n### Response:\n{}\n<|EOT|>\n"
         "### Instruction:\n{}\n### Response:\n"

@@ -62,7 +62,8 @@ def test_every_template_in_the_registry_is_unwrapped(family):
             assert task.text in (question, f"{system}\n\n{question}"), prompt
             assert [turn.role for turn in task.before] in (["user", "assistant"], ["system", "user", "assistant"])
             assert task.before[-2].text in (first, f"{system}\n\n{first}")
-            assert task.before[-1].text == answer
+            thought = "<think>\n\n</think>\n\n" if family == "qwen3.8" else ""  # it keeps those of earlier turns
+            assert task.before[-1].text == thought + answer
             assert system in task.before[0].text + task.text
             assert "<" not in task.before[0].text
 

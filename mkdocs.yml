@@ -58,7 +58,7 @@ nav:
   - Concepts:
       - concepts/raft.md
       - concepts/objectives.md
-      - concepts/night.md
+      - concepts/checkpoints.md
       - concepts/statistics.md
       - concepts/verifiers.md
       - concepts/sandbox.md
@@ -81,7 +81,7 @@ nav:
       - reference/migration.md
   - Results:
       - Learning: results/learning.md
-      - Simulated nights: results/night.md
+      - Checkpoint selection: results/checkpoints.md
       - Intervals and tests: results/statistics.md
       - Verifier: results/verifier.md
       - Speed: results/speed.md

@@ -367,10 +367,10 @@ class EvaluationBlock(Block):
     prompts: str | dict[str, str] | None = None
     """Held-out tasks: a file, or a mapping of set names to files. A set named `validation` selects the checkpoint; all
     others are test sets, which are only reported. Unset: both are split off the run's tasks
-    (docs/concepts/night.md#one-split)."""
+    (docs/concepts/checkpoints.md#one-split)."""
     holdout: ShareBelowOne | None = None
     """Share of the run's tasks that becomes the test set, if none is named; unset: a tenth, at most 400, of
-    which a time limit may leave fewer to evaluate (docs/concepts/night.md#within-a-time-limit)."""
+    which a time limit may leave fewer to evaluate (docs/concepts/checkpoints.md#within-a-time-limit)."""
     validation_share: ShareBelowOne | None = None
     """Share of the run's tasks that becomes the validation set, if none is named; unset: a fifth, at most 400, and none
     if there are fewer than 50 tasks; a time limit may leave fewer to evaluate. 0: the last checkpoint is selected, and

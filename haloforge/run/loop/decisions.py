@@ -1,7 +1,7 @@
 """The decisions of a run: when to validate, which checkpoint is the best, and when to roll back to it.
 
 This module does no I/O, so benchmarks/bench_night.py can test the same rules on thousands of simulated runs.
-checkpoints.py carries the decisions out, and docs/concepts/night.md explains them.
+checkpoints.py carries the decisions out, and docs/concepts/checkpoints.md explains them.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from haloforge.core.errors import RunStopped as RunStopped
     from haloforge.judge.languages.sql.prompting import build_sql_prompt as build_sql_prompt
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 sys.meta_path.insert(0, MovedModules())
 

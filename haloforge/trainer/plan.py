@@ -14,10 +14,14 @@ from typing import Literal, TypeVar
 
 from haloforge.core.records import TrainingExample
 from haloforge.trainer.loss import CrossEntropy, Loss
-from haloforge.trainer.prefix_tree import MIN_SAVED_SHARE
 
 MAX_MEASURED = 512
 """The loss before and after a training is measured on at most this many examples."""
+MIN_REPEATED_SHARE = 0.5
+"""A prompt's samples train in the same step if sharing the prompt saves at least this share of the tokens.
+
+The price is that each step sees fewer different prompts.
+"""
 LENGTH_WINDOW = 4
 """How many batches are sorted by length together. More would save little padding and make batches too uniform."""
 _T = TypeVar("_T")
@@ -197,14 +201,11 @@ def _list_task_groups(examples: Sequence[TrainingExample]) -> list[list[int]]:
 
 
 def group_by_prompt(examples: Sequence[TrainingExample]) -> list[list[int]] | None:
-    """Group the examples' indices by prompt, or return None if sharing the prompts would save too few tokens.
-
-    Grouping has a price: each step sees fewer different prompts.
-    """
+    """Group the examples' indices by prompt, or return None if sharing the prompts would save too few tokens."""
     groups = _list_groups(examples)
     saved_tokens = sum((len(prompt) - 1) * (len(members) - 1) for prompt, members in groups.items())
     total_tokens = sum(map(count_tokens, examples))
-    return list(groups.values()) if saved_tokens >= MIN_SAVED_SHARE * total_tokens else None
+    return list(groups.values()) if saved_tokens >= MIN_REPEATED_SHARE * total_tokens else None
 
 
 def fit_groups(examples: Sequence[TrainingExample], plan: UpdatePlan) -> UpdatePlan:
@@ -230,28 +231,10 @@ def order_whole_groups(examples: Sequence[TrainingExample], steps: StepPlan, see
 
 
 def order_groups(groups: Sequence[Sequence[int]], steps: StepPlan, seed: int) -> list[list[int]]:
-    """Return micro-batches like `order_batches`, but with the samples of a group in one batch where they fit."""
+    """Return micro-batches like `order_batches`, but keep the samples of each group next to each other."""
     rng = random.Random(seed)
     order = []
     for _ in range(steps.epochs):
-        batches = _fill_batches(rng.sample(groups, len(groups)), steps.batch_size)
-        order += rng.sample(batches, len(batches))
+        shuffled = rng.sample(groups, len(groups))
+        order += cut_into_pieces(list(chain.from_iterable(shuffled)), steps.batch_size)
     return order
-
-
-def _fill_batches(groups: Sequence[Sequence[int]], size: int) -> list[list[int]]:
-    """Put each group into the fullest batch that has room for it, largest first so that the small ones fill the gaps.
-
-    A group that is cut in two has its prompt computed twice.
-    """
-    batches_by_room: list[list[list[int]]] = [[] for _ in range(size)]
-    for group in sorted(groups, key=len, reverse=True):
-        for piece in cut_into_pieces(list(group), size):
-            fitting = next((batches for batches in batches_by_room[len(piece) :] if batches), None)
-            batch = fitting.pop() + piece if fitting else piece
-            batches_by_room[size - len(batch)].append(batch)
-
-    # The steps are planned for full batches, so the groups that left gaps are cut after all.
-    full_batches, *with_gaps = batches_by_room
-    rest = [index for batches in with_gaps for batch in batches for index in batch]
-    return full_batches + cut_into_pieces(rest, size)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import random
 from dataclasses import replace
 
 import pytest
@@ -14,16 +13,7 @@ from haloforge.core.records import TrainingExample
 from haloforge.trainer.callbacks import ContinuedSteps
 from haloforge.trainer.loss import ClippedPolicyGradient
 from haloforge.trainer.model_trainer import ModelTrainer
-from haloforge.trainer.plan import (
-    CyclePart,
-    UpdatePlan,
-    fit_groups,
-    group_by_prompt,
-    order_groups,
-    order_whole_groups,
-    plan_part,
-    plan_steps,
-)
+from haloforge.trainer.plan import CyclePart, UpdatePlan, fit_groups, order_whole_groups, plan_part, plan_steps
 from tests.support.tiny_models import build_model
 from tests.support.training import examples, flat, settings
 
@@ -150,35 +140,6 @@ def test_tasks_with_one_question_about_different_images_are_groups_of_their_own(
     steps = plan_steps(len(rows), fit_groups(rows, WHOLE))
     batches = order_whole_groups(rows, steps, seed=1)
     assert [len({rows[index].task_id for index in batch}) for batch in batches] == [4] * 8
-
-
-def make_groups(sizes):
-    """Make that many samples of each prompt, with answers a quarter as long as the prompts."""
-    return [TrainingExample("", (n,) * 60, (k,) * 15) for n, size in enumerate(sizes) for k in range(size)]
-
-
-@pytest.mark.parametrize("seed", range(5))
-def test_a_prompt_is_computed_in_one_step_where_its_samples_fit(seed):
-    sizes = (4, 3, 3, 2, 2, 1, 1)
-    rows = make_groups(sizes)
-    steps = plan_steps(len(rows), replace(WHOLE, min_steps=0))
-    batches = order_groups(group_by_prompt(rows), steps, seed)
-    assert sum(len({rows[index].prompt_token_ids for index in batch}) for batch in batches) == len(sizes)
-
-
-def test_prompts_that_hardly_repeat_are_not_grouped():
-    assert group_by_prompt(make_groups([2] + [1] * 8)) is None
-
-
-def test_groups_of_any_size_give_the_planned_steps_and_every_sample_once_an_epoch():
-    rng = random.Random(0)
-    for _ in range(200):
-        rows = make_groups([rng.randint(2, 9) for _ in range(rng.randint(1, 12))])
-        steps = plan_steps(len(rows), UpdatePlan(1e-3, epochs=2, batch_size=rng.randint(1, 8), min_steps=0))
-        batches = order_groups(group_by_prompt(rows), steps, seed=0)
-        assert len(batches) == steps.steps
-        assert max(map(len, batches)) <= steps.batch_size
-        assert sorted(index for batch in batches[: steps.steps // 2] for index in batch) == [*range(len(rows))]
 
 
 def test_previous_is_what_the_cycle_began_with(base, tmp_path):

@@ -44,9 +44,11 @@ def ends_its_statements(completion, task):
 
 tasks = [{"prompt": row["prompt"], "mark": "n * 2);"} for row in read("prompts.jsonl")]
 held_out = [{"prompt": row["prompt"], "mark": "n * 2);"} for row in read("heldout.jsonl")]
+# What the SFT has trained on cannot be held out afterwards.
+rows = [row for row in read("data.jsonl") if row["prompt"] not in {task["prompt"] for task in held_out}]
 """)
     printed = run_cell("""
-sft = train_sft(model="base", tasks=Dataset.from_list(read("data.jsonl")), output_dir="nb/sft", training={"epochs": 1})
+sft = train_sft(model="base", tasks=Dataset.from_list(rows), output_dir="nb/sft", training={"epochs": 1})
 assert (sft.model_path / "adapter_config.json").exists() and sft.statistics["finished"]
 """)
     assert "Ray: started here" in printed
@@ -68,8 +70,7 @@ assert ray.get(ray.remote(lambda: 7).remote()) == 7, "the caller's Ray lives on"
     assert "best cycle: 1" in printed
     run_cell("""
 measured = evaluate_model(raft.output, held_out, verifier=ends_its_statements, config="run.yaml")
-figures = measured.statistics["trained_on"]  # the SFT has seen RAFT's held-out tasks
-assert figures["greedy"] == cycle["eval"]["heldout"]["greedy"] and measured.output.exists()
+assert measured.statistics["greedy"] == cycle["eval"]["heldout"]["greedy"] and measured.output.exists()
 ray.shutdown()
 exported = export_model(raft.output, "merged", "nb/merged", check=False)
 assert (exported.model_path / "config.json").exists()

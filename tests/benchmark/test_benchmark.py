@@ -211,17 +211,21 @@ def test_a_run_is_measured_and_more_samples_are_added_to_the_first_ones(small_ba
     measure = ("benchmark", "run", "--model", str(small_run), "--output", "measured.json", *options)
     finish(command(place, *measure, "--prompts", "heldout.jsonl", "--samples", "2", module="haloforge"))
     first = json.loads((place / "measured.json").read_text())
-    assert (first["tasks"], first["total"]) == (0, 0), "the base was fine-tuned on these tasks"
-    assert (first["trained_on"]["tasks"], first["trained_on"]["total"]) == (2, 4)
+    assert (first["tasks"], first["total"]) == (2, 4)
     assert first["settings"]["chat_template"]
     rows = (place / "measured.samples/samples.jsonl").read_text()
     finish(command(place, *measure, "--prompts", "heldout.jsonl", "--samples", "3", module="haloforge"))
     assert (place / "measured.samples/samples.jsonl").read_text().startswith(rows)
-    assert json.loads((place / "measured.json").read_text())["trained_on"]["total"] == 6
+    assert json.loads((place / "measured.json").read_text())["total"] == 6
     said = finish(command(place, *measure, "--prompts", "prompts.jsonl", module="haloforge"), code=2)
     assert "holds a run with other settings" in said
     adapter = StartPoint(str(place / "base"), str(small_run / "final_model"))
-    assert "print twice n" in read_trained_texts(adapter)
+    in_raft = read_trained_texts(adapter)
+    assert "print twice n" in in_raft
+
+    # The same weights inside their SFT's folder are known to have seen the two held-out tasks as well.
+    fine_tuned = StartPoint(str(place / "sft/final_model"), str(small_run / "final_model"))
+    assert len(read_trained_texts(fine_tuned) - in_raft) == 2
 
 
 def test_the_tasks_of_every_cycle_count_as_trained_on_and_held_out_ones_do_not(tmp_path):

@@ -35,12 +35,12 @@ jobs:
           make setup
           toolbox/install-tools.sh --languages
       - uses: mamba-org/setup-micromamba@v2
-        if: matrix.part == 'public-models' || matrix.part == 'families'
+        if: matrix.part == 'public-models' || matrix.part == 'families' || matrix.part == 'docs'
         with:
           init-shell: none
       # In one environment, Ollama would load llama.cpp's libraries and crash.
       - name: Install Ollama and llama.cpp
-        if: matrix.part == 'public-models' || matrix.part == 'families'
+        if: matrix.part == 'public-models' || matrix.part == 'families' || matrix.part == 'docs'
         run: |
           micromamba create -y -p /opt/ollama -c conda-forge 'ollama=0.24.0=cpu*'
           micromamba create -y -p /opt/llama.cpp -c conda-forge 'llama.cpp=9222=cpu*'

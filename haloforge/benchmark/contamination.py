@@ -2,61 +2,45 @@
 
 from __future__ import annotations
 
-import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
 
-from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import RowFile
 from haloforge.core.records import Task
+from haloforge.data.history import HISTORY_FILE, TaskHistory
 from haloforge.data.likeness import normalise_text
+from haloforge.data.lineage import find_own_roles
+from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.judge.tasks.prompts import name_function
-from haloforge.judge.tasks.sources import find_source
 from haloforge.model.checkpoint import StartPoint
-from haloforge.run.folders.output import OutputFolder
-from haloforge.run.folders.run import parse_sample_row
-from haloforge.trainer.sft_rows import read_sft_rows
-
-log = logging.getLogger("haloforge")
+from haloforge.run.folders.run import RunFolder, parse_sample_row
 
 
-def read_trained_texts(start: StartPoint) -> set[str]:
-    """Return the normalised prompts that the model was trained on, in its own run and in its ancestors' runs."""
-    texts: set[str] = set()
-    pending = [Path(folder) for folder in (start.adapter_dir, start.base_dir) if folder]
-    visited: set[Path] = set()
-    while pending:
-        folder = pending.pop().resolve().parent  # a model's folder is inside its run's folder
-        if folder in visited:
-            continue
-        try:
-            config = OutputFolder(folder).read_config()
-        except BadInput:  # a config file that some other program wrote
-            continue
-        if config is None:
-            continue
-        visited.add(folder)
+def find_trained_tasks(start: StartPoint, tasks: Mapping[str, Task]) -> list[str]:
+    """Return the ids of the tasks that the model or one of its ancestors was trained on.
 
-        texts.update(_read_raft_prompts(folder))
-        texts.update(_read_sft_prompts(folder, config))
+    Raises BadInput if a task history is damaged.
+    """
+    sampled: set[str] = set()
+    history = TaskHistory()
+    for model in start.folders:
+        run = model.resolve().parent  # a model's folder is inside its run's folder
+        prompts = set(_read_sampled_prompts(run))
+        sampled |= prompts
 
-        # Continue with the model that this run started from.
-        model_name = (config.get("model") or {}).get("name")
-        for name in (config.get("sft_checkpoint"), model_name):
-            if name and Path(name).is_dir():
-                pending.append(Path(name))
-    return texts
+        # A history lists whole training sets, of which a short run draws only a part. Samples are more exact.
+        if not (prompts and _began_from_base_model(run)):
+            history.update(read_history(StartPoint(str(model))))
+
+    roles = find_own_roles(history, list(tasks.values()))
+    return [
+        id_
+        for (id_, task), role in zip(tasks.items(), roles, strict=True)
+        if role == "training" or _was_sampled(task, sampled)
+    ]
 
 
-def was_trained_on(task: Task, trained: set[str]) -> bool:
-    """Whether the task's prompt is in `trained`, the result of `read_trained_texts`."""
-    texts = [task.text] if task.database else [task.subject, name_function(task).subject]
-    return any(normalise_text(text) in trained for text in texts)
-
-
-def _read_raft_prompts(run: Path) -> Iterator[str]:
-    # Read the samples rather than the task file, because a cycle may use only some of the tasks.
+def _read_sampled_prompts(run: Path) -> Iterator[str]:
     for file in run.glob("cycle_*[0-9]_samples.jsonl"):
         for row in RowFile(file).read():
             seen = parse_sample_row(row).seen if "seen" in row else None
@@ -64,15 +48,11 @@ def _read_raft_prompts(run: Path) -> Iterator[str]:
             yield normalise_text(task.subject)
 
 
-def _read_sft_prompts(run: Path, config: dict[str, Any]) -> set[str]:
-    train_file = (config.get("data") or {}).get("train_file")
-    if not train_file:
-        return set()
+def _began_from_base_model(run: Path) -> bool:
+    # The releases that wrote no history did not record a trained start either.
+    return (run / HISTORY_FILE).exists() and "start" not in RunFolder.read(run).statistics["run"]
 
-    includes_evaluation_data = bool(config.get("train_on_evaluation_data", True))
-    try:
-        rows = read_sft_rows(find_source(train_file, "training data"), evaluation_data=includes_evaluation_data)
-        return {normalise_text(row.prompt) for row in rows if row.prompt}
-    except HaloforgeError as e:
-        log.warning("cannot tell which tasks %s was trained on: %s", run, e)
-        return set()
+
+def _was_sampled(task: Task, sampled: set[str]) -> bool:
+    texts = [task.text] if task.database else [task.subject, name_function(task).subject]
+    return any(normalise_text(text) in sampled for text in texts)

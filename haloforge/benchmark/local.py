@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 from haloforge import config as schema
-from haloforge.benchmark.contamination import read_trained_texts, was_trained_on
+from haloforge.benchmark.contamination import find_trained_tasks
 from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, SamplesFolder, list_requests
 from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import Question, blank_images, build_question, end_on_token
@@ -59,6 +59,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     has_project_tasks = any(task.place for task in benchmark.tasks.values())
     config = decide_form(config, start, has_project_tasks)
     benchmark = replace(benchmark, config=config, tasks=apply_form(benchmark.tasks, config))
+    trained_on = find_trained_tasks(start, benchmark.tasks)
 
     # Build the prompts, and check that they fit the context.
     tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
@@ -89,8 +90,6 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     if has_project_tasks:
         reported["project_form"] = config.generation.project_form
 
-    trained_texts = read_trained_texts(start)
-    trained_on = [id_ for id_, task in benchmark.tasks.items() if was_trained_on(task, trained_texts)]
     samples = (answer.sample for answer in verified)
     costs = {sample.id: Cost(len(sample.prompt_token_ids), len(sample.token_ids)) for sample in samples}
     return benchmark, Measurement(verified, timing, settings=reported, blank=blank, trained_on=trained_on, costs=costs)

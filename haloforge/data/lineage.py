@@ -52,6 +52,15 @@ def inherit_roles(history: TaskHistory, tasks: Sequence[Task], groups: Sequence[
     return [own_role or choose_for(group) for group, own_role in zip(groups, own_roles, strict=True)]
 
 
+def find_own_roles(history: TaskHistory, tasks: Sequence[Task]) -> list[Role | None]:
+    """Return the role that each task itself has in the history, whatever its relatives have."""
+    if not history:
+        return [None] * len(tasks)
+
+    by_name = _Index(history.entries.values(), _list_names)
+    return [_find_own_role(trace, history, by_name) for trace in trace_tasks(tasks)]
+
+
 class _Index:
     """Entries of a history, by keys that several of them may share."""
 
@@ -71,7 +80,7 @@ class _Matcher:
     """Looks up the traces of a job's tasks in a history."""
 
     def __init__(self, history: TaskHistory, traces: Sequence[Trace], groups: Sequence[Hashable]) -> None:
-        self._entries = history.entries
+        self._history = history
         entries = history.entries.values()
         self._by_name = _Index(entries, _list_names)
         self._by_band = _Index(entries, _list_bands)
@@ -92,11 +101,7 @@ class _Matcher:
         self._labels = _find_labels(gone, new)
 
     def find_own_role(self, trace: Trace) -> Role | None:
-        if trace.question in self._entries:
-            role, _ = self._entries[trace.question]
-            return role
-        roles = {role for role, _ in self._by_name.find(trace)}
-        return choose_highest(roles) if roles else None
+        return _find_own_role(trace, self._history, self._by_name)
 
     def find_related_roles(self, trace: Trace) -> Set[Role]:
         roles = _find_alike_roles(trace, self._by_band, self._templated)
@@ -108,6 +113,14 @@ class _Matcher:
 
     def find_roles_of_id(self, trace: Trace) -> Set[Role]:
         return {role for role, _ in self._gone_by_id.find(trace)}
+
+
+def _find_own_role(trace: Trace, history: TaskHistory, by_name: _Index) -> Role | None:
+    if trace.question in history.entries:
+        role, _ = history.entries[trace.question]
+        return role
+    roles = {role for role, _ in by_name.find(trace)}
+    return choose_highest(roles) if roles else None
 
 
 def _find_alike_roles(trace: Trace, by_band: _Index, templated: Set[str]) -> set[Role]:

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from haloforge.benchmark import comparing, figures, forms, job
-from haloforge.benchmark.contamination import read_trained_texts
+from haloforge.benchmark.contamination import find_trained_tasks
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, VerifiedSample
@@ -219,20 +219,22 @@ def test_a_run_is_measured_and_more_samples_are_added_to_the_first_ones(small_ba
     assert json.loads((place / "measured.json").read_text())["total"] == 6
     said = finish(command(place, *measure, "--prompts", "prompts.jsonl", module="haloforge"), code=2)
     assert "holds a run with other settings" in said
-    adapter = StartPoint(str(place / "base"), str(small_run / "final_model"))
-    in_raft = read_trained_texts(adapter)
-    assert "print twice n" in in_raft
 
-    # The same weights inside their SFT's folder are known to have seen the two held-out tasks as well.
-    fine_tuned = StartPoint(str(place / "sft/final_model"), str(small_run / "final_model"))
-    assert len(read_trained_texts(fine_tuned) - in_raft) == 2
+    tasks = {text: Task(text, text) for text in ("print twice n", "twice the number n", "another task")}
+    adapter = str(small_run / "final_model")
+    assert find_trained_tasks(StartPoint(str(place / "base"), adapter), tasks) == ["print twice n"]
+
+    # The same weights with their history are known to have seen the run's held-out tasks in SFT.
+    fine_tuned = StartPoint(str(place / "sft/final_model"), adapter)
+    assert find_trained_tasks(fine_tuned, tasks) == ["print twice n", "twice the number n"]
 
 
 def test_the_tasks_of_every_cycle_count_as_trained_on_and_held_out_ones_do_not(tmp_path):
     (tmp_path / "resolved_config.yaml").write_text("seed: 0\n")
     for name, text in (("1_samples", "first"), ("12_samples", "later"), ("1_eval_samples", "held out")):
         (tmp_path / f"cycle_{name}.jsonl").write_text(json.dumps({"prompt": text}) + "\n")
-    assert read_trained_texts(StartPoint(str(tmp_path / "cycle_12_final"))) == {"first", "later"}
+    tasks = {text: Task(text, text) for text in ("first", "held out", "later")}
+    assert find_trained_tasks(StartPoint(str(tmp_path / "cycle_12_final")), tasks) == ["first", "later"]
 
 
 def test_a_forecast_counts_what_can_be_learnt_and_the_run_goes_on_from_it(tmp_path):

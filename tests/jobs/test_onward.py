@@ -17,12 +17,15 @@ import pytest
 from safetensors.numpy import save_file
 from typer.testing import CliRunner
 
+from haloforge.benchmark.contamination import find_trained_tasks
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
+from haloforge.core.records import Task
 from haloforge.data.history import HISTORY_FILE
 from haloforge.jobs import raft, sft
 from haloforge.jobs.onward import list_set_keys
 from haloforge.jobs.raft_setup import _record_identity
+from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.output import PYTHON_SOURCE, resolve_config
 from haloforge.run.folders.task_excerpts import write_excerpts
 from haloforge.run.reports.model_card import make_portable
@@ -292,6 +295,50 @@ def test_edited_rows_of_an_earlier_release_all_count_as_trained_on(caplog):
     write_rows(range(119, -1, -1))
     assert run_sft("second", "first") == [set(range(120)), set()]
     assert "did not store which rows it held out" in caplog.text
+
+
+def list_trained(model, numbers):
+    """Return the numbers of the tasks that a benchmark of the model reports apart."""
+    tasks = {str(n): Task(str(n), say(n)) for n in numbers}
+    return set(map(int, find_trained_tasks(StartPoint(str(model)), tasks)))
+
+
+@pytest.mark.parametrize("has_history", [True, False], ids=["today", "earlier release"])
+def test_a_benchmark_knows_the_rows_of_an_sft_from_another_folder_and_after_more_were_added(monkeypatch, has_history):
+    write_rows(range(100))
+    trained, _ = run_sft("first")
+    write_rows(range(120))
+    model = Path("first/final_model").absolute()
+    for file in () if has_history else list(Path("first").rglob(HISTORY_FILE)):
+        file.unlink()
+
+    monkeypatch.chdir("first/final_model")
+    assert list_trained(model, range(120)) == trained
+
+
+def test_a_benchmark_knows_the_training_set_of_a_model_without_its_run():
+    write_tasks(range(100))
+    trained, _, _ = run_raft("first")
+    shutil.copytree("first/final_model", "kept")
+    shutil.rmtree("first")
+
+    assert list_trained("kept", range(120)) == trained
+
+
+def test_a_benchmark_counts_the_drawn_tasks_of_a_first_run_and_the_training_sets_of_a_chain():
+    def draw(run, number):
+        Path(run, "cycle_1_samples.jsonl").write_text(json.dumps({"prompt": say(number)}) + "\n")
+
+    write_tasks(range(100))
+    first, _, _ = run_raft("first")
+    draw("first", min(first))
+    assert list_trained("first/final_model", range(200)) == {min(first)}
+
+    write_tasks(range(100, 200))
+    second, _, _ = run_raft("second", "first/final_model")
+    draw("second", min(second))
+    shutil.rmtree("first")
+    assert list_trained("second/final_model", range(200)) == first | second
 
 
 def test_a_damaged_history_is_named():

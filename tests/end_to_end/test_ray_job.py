@@ -1,6 +1,7 @@
 """The README's `cluster/head.sh` and `ray job submit`, beside the Ray that another haloforge command has started.
 
-Both use their default ports, because those are what could collide. `.ci/run` runs these tests.
+Both use their default ports, because those are what could collide. `.ci/run` runs the two tests of that.
+tests/jobs/test_ending.py checks quickly which commands a job prints; here they are also run.
 """
 
 from __future__ import annotations

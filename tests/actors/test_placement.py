@@ -7,9 +7,10 @@ import contextlib
 import dataclasses
 import itertools
 import json
+import os
 import types
 from pathlib import Path
-from unittest.mock import MagicMock
+from unittest.mock import MagicMock, patch
 
 import pytest
 
@@ -67,6 +68,7 @@ def test_too_few_cpus_are_refused_with_the_remedy(free):
         plan_cpus(free, [True] * len(free), 0, 2, None, None)
 
 
+@patch.dict(os.environ, clear=True)  # each of the thousands of refusals searches the environment for secrets
 def test_no_nodes_sum_exceeds_what_is_free_there_and_what_is_typed_is_obeyed():
     options = itertools.product((False, True), (None, 1, 3, 7), (None, 1, 3, 7))
     for on_gpu, threads, verifiers in options:

@@ -105,6 +105,7 @@ def test_results_and_failures_go_back_as_messages_and_are_counted(service):
     assert "tools were added, removed or changed" in run(service, "--tools=store.py", exit_code=2)
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("options", "score"),
     [

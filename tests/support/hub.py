@@ -160,7 +160,8 @@ def _list_tree(files: Mapping[str, bytes], folder: str, recursive: bool) -> list
 def served(handler: type[BaseHTTPRequestHandler]) -> Iterator[str]:
     """The address at which it answers on loopback, until the block ends."""
     listening = ThreadingHTTPServer(("127.0.0.1", 0), handler)
-    threading.Thread(target=listening.serve_forever, daemon=True).start()
+    poll_s = 0.02  # `shutdown` waits for the next poll, which by default costs each test half a second
+    threading.Thread(target=listening.serve_forever, args=(poll_s,), daemon=True).start()
     try:
         yield f"http://127.0.0.1:{listening.server_port}"
     finally:

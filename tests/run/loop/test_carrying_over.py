@@ -69,6 +69,7 @@ def test_kept_samples_wait_until_they_answer_several_prompts(tmp_path):
     assert sum(row["kept"] for row in read_updates(tmp_path, 1)) == 40
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("overlaps", [False, True])
 @pytest.mark.parametrize("make_generator", [Pausing, solve_few])
 def test_a_run_that_is_interrupted_again_and_again_carries_over_the_same(tmp_path, make_generator, overlaps):

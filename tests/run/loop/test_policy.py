@@ -87,6 +87,7 @@ def test_a_run_from_an_adapter_begins_at_the_refining_rate(tmp_path, refine, rat
     assert run.folder.cycle(1)["learning_rate"] == rate
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize("overlaps", [False, True])
 @pytest.mark.parametrize("generated", [100, 350, 500])
 def test_a_resumed_run_and_a_control_decide_the_same(tmp_path, caplog, overlaps, generated):

@@ -79,6 +79,7 @@ def test_the_run_goes_on_from_its_best_checkpoint_at_half_the_rate(tmp_path, har
     assert "rolled back to the best checkpoint: 1×" in read_ending(tmp_path)
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("overlaps", [False, True])
 @pytest.mark.parametrize("harm", ["wrong", "unseen"])
 def test_a_run_that_is_interrupted_again_and_again_goes_back_alike(tmp_path, harm, overlaps):

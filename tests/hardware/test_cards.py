@@ -11,7 +11,7 @@ import pytest
 
 from haloforge.actors.group import compute_allocator_limit
 from haloforge.commands.plan import parse_gpu, show_plan
-from haloforge.config import RaftConfig, SftConfig
+from haloforge.config import RaftConfig, SftConfig, load
 from haloforge.hardware.budgets import NotEnoughMemory
 from haloforge.hardware.devices import GIB
 from haloforge.hardware.formats import Device, apply_device_formats
@@ -19,7 +19,6 @@ from haloforge.hardware.measuring import HardwareBudget
 from haloforge.hardware.needs import PromptSizes
 from haloforge.hardware.sft_sizing import require_trainer_memory
 from haloforge.hardware.sizing import Sizing
-from haloforge.jobs.raft import resolve_config
 from haloforge.model.known import find_known_model
 from haloforge.readiness.fit import recommend_models
 from tests.support.cards import CARDS, PROMPT, SAMPLE, describe_device, list_family, plan_run
@@ -193,7 +192,7 @@ def test_a_batch_size_that_wastes_the_gpu_is_named_with_its_cost(caplog, typed, 
 @pytest.mark.parametrize("file", sorted((ROOT / "configs").glob("demo*.yaml")), ids=lambda file: file.name)
 def test_on_a_gpu_no_demo_warns_of_its_own_settings(file):
     gpu = CARDS["24 GB"]
-    config = apply_device_formats(resolve_config(file.name, {}).config, describe_device(gpu), describe_device(gpu))
+    config = apply_device_formats(load(RaftConfig, file), describe_device(gpu), describe_device(gpu))
     with find_known_model("qwen2.5-coder", "0.5b").folder() as model:
         assert Sizing(config, model, 32, [gpu]).explain_small_batch() is None
 

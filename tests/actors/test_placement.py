@@ -10,7 +10,7 @@ import json
 import os
 import types
 from pathlib import Path
-from unittest.mock import MagicMock, patch
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -68,8 +68,8 @@ def test_too_few_cpus_are_refused_with_the_remedy(free):
         plan_cpus(free, [True] * len(free), 0, 2, None, None)
 
 
-@patch.dict(os.environ, clear=True)  # each of the thousands of refusals searches the environment for secrets
-def test_no_nodes_sum_exceeds_what_is_free_there_and_what_is_typed_is_obeyed():
+def test_no_nodes_sum_exceeds_what_is_free_there_and_what_is_typed_is_obeyed(monkeypatch):
+    monkeypatch.setattr(os, "environ", {})  # each of the thousands of refusals searches it for secrets
     options = itertools.product((False, True), (None, 1, 3, 7), (None, 1, 3, 7))
     for on_gpu, threads, verifiers in options:
         for free in itertools.product(range(6), repeat=2):

@@ -5,10 +5,9 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
-import threading
 from functools import partial
 from hashlib import sha256
-from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from http.server import SimpleHTTPRequestHandler
 from pathlib import Path
 
 import pytest
@@ -18,6 +17,7 @@ from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.projects.stored import read_project
 from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 from haloforge.judge.verifiers.toolchain import find_tool_path
+from tests.support.hub import served
 from tests.support.in_sandboxes import needs
 from tests.support.projects import mine
 from tests.support.small_project import write_files
@@ -159,15 +159,12 @@ def test_crates_come_from_cargos_cache_and_its_credentials_are_not_shown(tmp_pat
     files = {name: text for name, text in RUST.items() if not name.startswith(("vendor", ".cargo"))}
     project = write_files(tmp_path / "shop", files | {".gitignore": "Cargo.lock"})
     monkeypatch.setenv("CARGO_HOME", str(home))
-    with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=registry)) as server:
-        url = f"http://127.0.0.1:{server.server_port}"
-        served = {"config.json": json.dumps({"dl": url}), "3/f/fee": json.dumps(entry), "fee/1.0.0/download": crate}
+    with served(partial(SimpleHTTPRequestHandler, directory=registry)) as url:
+        published = {"config.json": json.dumps({"dl": url}), "3/f/fee": json.dumps(entry), "fee/1.0.0/download": crate}
         config = f'[source.crates-io]\nreplace-with = "own"\n[source.own]\nregistry = "sparse+{url}/"\n'
-        write_files(registry, served)
+        write_files(registry, published)
         write_files(home, {"config.toml": config, "credentials.toml": ""})
-        threading.Thread(target=server.serve_forever, daemon=True).start()
         subprocess.run([Path(find_tool_path("rustc")).with_name("cargo"), "fetch"], cwd=project, check=True)
-        server.shutdown()
     environment = read_project(mine(project, "--limit=1").tasks[0].place.project).parts[0].environment
     assert [path for path in environment.shown if str(home) in path] == [
         f"{home}/registry/index",

@@ -47,7 +47,8 @@ def write_tasks(folder: Path) -> None:
     leaks = {leak.text_index for leak in find_leaks([row["prompt"] for row in problems], solved, one_author=True)}
     print(f"{len(leaks)} of {len(problems)} problems are like one that has a program")
     rest = sorted((row for at, row in enumerate(problems) if at not in leaks), key=lambda row: len(row["prompt"]))
-    tasks = [row | {"prompt": REQUEST + row["prompt"].strip(), "language": "cpp"} for row in rest]
+    contest = {"language": "cpp", "compare": "tokens"}
+    tasks = [row | contest | {"prompt": REQUEST + row["prompt"].strip()} for row in rest]
     tasks = tasks[: TRAINING_TASKS + HELD_OUT_TASKS]
     rows = [
         {"prompt": REQUEST + row["prompt"], "completion": f"```cpp\n{row['code'].strip()}\n```"} for row in programs

@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import json
 import random
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -79,7 +79,11 @@ def build_data_files(recipe: Recipe, language: Language = C) -> dict[str, str]:
     sets = task_sets(recipe, language)
     task_prompts = {task.text for tasks in sets.values() for task in tasks}
     rows = build_corpus(language, derive_seed(recipe.seed, "corpus"), recipe.rows, without=task_prompts)
-    texts = {f"{name}.jsonl": format_tasks(tasks) for name, tasks in sets.items()}
+
+    # A row's profile is recognised when it is read. Naming it would change the digest by which runs find their base.
+    texts = {}
+    for name, tasks in sets.items():
+        texts[f"{name}.jsonl"] = format_tasks([replace(task, graded_as="") for task in tasks])
     return {**texts, "corpus.jsonl": "".join(map(format_json_line, rows))}
 
 

@@ -16,6 +16,7 @@ from typing import Any
 
 from haloforge.core.records import Case, Task
 from haloforge.demo.kinds import Inputs, TaskKind
+from haloforge.judge.profiles import C_DEMO
 
 NAMES = ({"x": "n", "y": "m", "i": "i", "s": "s"}, {"x": "a", "y": "b", "i": "k", "s": "t"})
 """Alternative variable names for a program's inputs, counter and result. The first set is the most common."""
@@ -127,7 +128,7 @@ def _cases(kind: TaskKind, cases: list[tuple[Inputs, list[int]]]) -> dict[str, A
         stdin = " ".join(map(str, inputs)) + "\n"
         stdout = "".join(f"{number}\n" for number in answer)
         stdio_cases.append(Case(stdin, stdout))
-    return {"cases": tuple(stdio_cases)}
+    return {"cases": tuple(stdio_cases), "graded_as": C_DEMO}
 
 
 C = Language(

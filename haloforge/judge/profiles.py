@@ -20,8 +20,8 @@ class CompareRule:
     """How two outputs are compared."""
 
     kind: str = "tokens"
-    """tokens | spaced (white space must match too) | exact | lines | stripped | contains | regex | rows (line by line,
-    each without the white space around it)."""
+    """lines | tokens | exact | exact_lines | stripped | contains | regex, as the values of `compare`; spaced (white
+    space must match too); rows (line by line, each without the white space around it)."""
     ignore_case: bool = False
     caseless: tuple[bytes, ...] = ()
     """Words that are compared case-insensitively even without `ignore_case`, such as yes and no."""
@@ -97,7 +97,7 @@ class Profile:
     language: str | None = None
     """The language of the answers, unless a row names another."""
     compare: CompareRule | None = None
-    """How outputs are compared. If None, they are compared as for haloforge's own tasks."""
+    """How outputs are compared. If None, as `tokens`, unless the verifier has a `mode`."""
     removes_cr: bool = False
     """Whether to strip the CR from the line endings of test cases."""
     time_limit_s: float | None = None
@@ -108,6 +108,8 @@ class Profile:
     """Language → stop strings that end an answer which completes the prompt's function."""
 
 
+C_DEMO = "the C demo"
+"""The name of the profile for the tasks of `builtin:practice/`."""
 CALLS_HEAD = "def _plain("
 """The start of test code that was generated from a dataset's arguments and results."""
 
@@ -360,6 +362,8 @@ PROFILES = {profile.name: profile for profile in (
         unused=("answer",),
         compare=CompareRule(relative=1e-5, absolute=1e-5, by_value=True),
     ),
+    # Its prompts name no layout. Its rows cannot say `compare`, as their digest identifies the demo's base model.
+    Profile(C_DEMO, "", marks=("kind a b tests",), where={"id": r"[a-z_]+-[0-9a-f]{8}", "language": "c"}),
 )}  # fmt: skip
 """The profiles by name, in the order in which they are tried."""
 

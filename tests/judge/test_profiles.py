@@ -10,7 +10,7 @@ import pytest
 from haloforge.core.errors import BadInput
 from haloforge.data.stats import describe_file
 from haloforge.judge.judge import close_judges, get_judge
-from haloforge.judge.profiles import PROFILES
+from haloforge.judge.profiles import C_DEMO, PROFILES
 from haloforge.judge.tasks.compare import find_rule, matches_expected
 from haloforge.judge.tasks.prompts import add_solution, compute_content_digest, format_prompt_row, parse_task
 from haloforge.trainer.sft_rows import parse_sft_row
@@ -45,7 +45,7 @@ def passes(row, text):
 
 
 def test_every_profile_has_a_row_in_the_tests_and_names_its_grader_by_commit_and_file():
-    assert {name for name, _ in ROWS} - {""} == PROFILES.keys()
+    assert {name for name, _ in ROWS} - {""} == PROFILES.keys() - {C_DEMO}  # tests/demo reads its rows
     for profile in PROFILES.values():
         assert not profile.grader or re.match(r"[\w-]+/[\w-]+@[0-9a-f]{10} \S+", profile.grader)
 
@@ -86,6 +86,13 @@ SETS = ("APPS", "TACO", "CodeContests", "Codeforces (open-r1)", "LiveCodeBench",
 def test_outputs_are_compared_as_each_set_does(expected, printed, accepted):
     rules = [find_rule(parse_task(PROGRAM_ROWS[name](CASES))) for name in SETS]
     assert "".join("-+"[matches_expected(expected, printed.encode(), rule)] for rule in rules) == accepted
+
+
+def test_line_ends_count_in_the_users_own_rows_and_not_in_a_set_without_a_rule():
+    own = PROGRAM_ROWS[""]([("", "1\n2\n")])
+    assert not passes(own, "print(1, 2)")
+    assert passes(own | {"compare": "tokens"}, "print(1, 2)")
+    assert passes(PROGRAM_ROWS["KodCode (online judge)"]([("", "1\n2\n")]), "print(1, 2)")
 
 
 def test_a_row_may_ask_for_the_rules_of_a_set_or_for_others():

@@ -1,6 +1,6 @@
 """Compares a program's whole output with the expected one, outside the sandbox.
 
-A task gives its rule in one of two ways. `compare` takes haloforge's own keywords (default: tokens, case-sensitive).
+A task gives its rule in one of two ways. `compare` takes haloforge's own keywords (default: lines, case-sensitive).
 `validator_flags` takes the flags of Kattis's default validator (default: tokens, case ignored), and wins if a task has
 both. Tokens are split at ASCII white space and compared as bytes.
 
@@ -24,7 +24,7 @@ from haloforge.judge.profiles import CompareRule as CompareRule
 from haloforge.judge.profiles import get_profile
 
 COMPARE_WORDS = (
-    "tokens", "exact", "exact_lines", "stripped", "contains", "regex", "float", "float_tolerance X",
+    "lines", "tokens", "exact", "exact_lines", "stripped", "contains", "regex", "float", "float_tolerance X",
     "float_absolute_tolerance X", "decimals", "decimals X",
 )  # fmt: skip
 COMPARE_MODES = {"exact": "stripped", "contains": "contains", "regex": "regex", "numeric": "float"}
@@ -47,10 +47,11 @@ _SPACE_OR_WORD = re.compile(rb"[ \t-\r]+|[^ \t-\r]+")
 
 def find_rule(task: Task, default: str | None = None) -> CompareRule:
     """Return the task's own comparison rule, else its dataset's, else `default`. Raises as `parse_rule` does."""
-    dataset_rule = (
-        get_profile(task.graded_as).compare if task.compare is None and task.validator_flags is None else None
-    )
-    return dataset_rule or parse_rule(task.compare or default, task.validator_flags)
+    if task.compare or task.validator_flags is not None or not task.graded_as:
+        return parse_rule(task.compare or default, task.validator_flags)
+
+    # A dataset's expected outputs were checked by a grader that may ignore their layout.
+    return get_profile(task.graded_as).compare or parse_rule(default or "tokens")
 
 
 @lru_cache(maxsize=256)
@@ -62,10 +63,8 @@ def parse_rule(compare: str | None = None, validator_flags: str | None = None) -
     """
     if validator_flags is not None:
         return _parse_kattis_flags(validator_flags)
-    match (compare or "tokens").split():
-        case ["exact_lines"]:
-            return CompareRule("lines")
-        case ["tokens" | "exact" | "stripped" | "contains" | "regex" as kind]:
+    match (compare or "lines").split():
+        case ["lines" | "tokens" | "exact" | "exact_lines" | "stripped" | "contains" | "regex" as kind]:
             return CompareRule(kind)
         case ["float"]:
             return CompareRule(relative=DEFAULT_TOLERANCE, absolute=DEFAULT_TOLERANCE)
@@ -108,6 +107,8 @@ def matches_expected(expected: str, actual: bytes, by: CompareRule) -> bool:
     if by.kind == "contains":
         return expected_bytes.strip() in actual
     if by.kind == "lines":
+        return _has_same_layout(expected_bytes, actual)
+    if by.kind == "exact_lines":
         expected_lines = _split_lines(expected_bytes)
         return expected_lines == _split_lines(actual, len(expected_lines))
     if by.kind == "rows":
@@ -123,6 +124,33 @@ def matches_expected(expected: str, actual: bytes, by: CompareRule) -> bool:
     if len(expected_tokens) != len(actual_tokens):
         return False
     return all(_is_same(want, got, by) for want, got in zip(expected_tokens, actual_tokens, strict=True))
+
+
+def _has_same_layout(expected: bytes, actual: bytes) -> bool:
+    """Whether each line has the expected words, and the expected indentation if any expected line is indented."""
+    expected_lines = _split_lines(_drop_first_empty_lines(expected))
+    actual_lines = _split_lines(_drop_first_empty_lines(actual), len(expected_lines))
+    if len(expected_lines) != len(actual_lines):
+        return False
+
+    for expected_line, actual_line in zip(expected_lines, actual_lines, strict=True):
+        words = expected_line.split()
+        if words != actual_line.split(None, len(words)):
+            return False
+
+    expected_indents = [_get_indentation(line) for line in expected_lines]
+    actual_indents = [_get_indentation(line) for line in actual_lines]
+    if expected == expected.strip():  # it may have been stripped, and so have lost its first line's indentation
+        actual_indents[0] = b""
+    return not any(expected_indents) or expected_indents == actual_indents
+
+
+def _drop_first_empty_lines(text: bytes) -> bytes:
+    return text[_get_indentation(text).rfind(b"\n") + 1 :]
+
+
+def _get_indentation(text: bytes) -> bytes:
+    return text[: len(text) - len(text.lstrip())]
 
 
 def _has_same_rows(expected: bytes, actual: bytes, by: CompareRule) -> bool:

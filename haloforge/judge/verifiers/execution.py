@@ -35,7 +35,7 @@ class ExecutionVerifier(ProgramVerifier):
         Args:
             test_cases: default cases for tasks that have none, as in a prompts file ({"input": …, "output": …}).
             mode: exact | contains | regex | numeric (docs/reference/tasks.md): how outputs are compared
-                unless the task specifies it. None: token by token.
+                unless the task specifies it. None: word by word in each line.
             python_packages: the pip names of packages that Python programs may import besides the standard library.
             common: see Verifier.
         """

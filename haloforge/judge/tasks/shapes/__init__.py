@@ -66,7 +66,10 @@ def find_origin(row: Row, shape: RowFormat | None) -> Origin:
 def report_sets(path: Path, names: Counter[str]) -> None:
     """Log which datasets a file's rows were read as. `names` counts the rows of each; "" stands for none."""
     for name in filter(None, names):
-        tests = ", ".join(path for path in get_profile(name).tests if "." in path)  # nested fields, easily overlooked
+        profile = get_profile(name)
+        if profile.name and not (profile.tests or profile.reader):
+            continue  # its rows have haloforge's own fields
+        tests = ", ".join(path for path in profile.tests if "." in path)  # nested fields, easily overlooked
         _log.info(
             '%s: %d of %d rows are read as %s%s; "%s": true in a row prevents that',
             path,

@@ -17,11 +17,10 @@ import ray
 from haloforge.actors.calls import await_result
 from haloforge.actors.cluster import Cluster, Node, pin_to_node
 from haloforge.actors.folders import FileChunk, IncomingFolder, read_folder
-from haloforge.core import paths
+from haloforge.core import leash, paths
 from haloforge.core.files import rename_if_absent
 from haloforge.core.fingerprints import fingerprint, has_fingerprint
 from haloforge.model.checkpoint import find_cached_copy
-from haloforge.processes import leash
 
 log = logging.getLogger("haloforge")
 

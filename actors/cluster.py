@@ -23,14 +23,14 @@ from haloforge.actors.calls import CALL_TIMEOUT_S, await_result, translate_ray_e
 from haloforge.actors.connection_checks import check_joined, check_port_free, check_reachable
 from haloforge.actors.working_dir import check_size
 from haloforge.config import ClusterBlock
-from haloforge.core import paths
+from haloforge.core import leash, paths
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.hardware import devices, formats
 from haloforge.hardware.devices import Gpu
 from haloforge.hardware.formats import Device
 from haloforge.judge.code_digest import digest_code
-from haloforge.processes import leash, sockets
+from haloforge.processes import sockets
 from haloforge.processes.engine_link import ADDRESS_VARIABLE, EngineLink
 from haloforge.progress.terminal import Terminated, is_debug_on, summarise_error
 

@@ -19,13 +19,14 @@ from haloforge.actors.batching import BatchedSampling, RequestBatcher
 from haloforge.actors.calls import await_result, describe_gpus, describe_process, format_call_name
 from haloforge.actors.cluster import check_code
 from haloforge.actors.folders import FileChunk, IncomingFolder, list_files, read_folder
+from haloforge.core import leash
 from haloforge.core.records import PAUSED, Sample, SampleRequest, TrainingExample
 from haloforge.engine.engine import VllmEngine
 from haloforge.engine.launch import SOCKET_NAME_LENGTH
 from haloforge.engine.settings import EngineSettings
 from haloforge.engine.sync_check import ExactReport, MergedModel
 from haloforge.hardware.packages import explain_other_vllm
-from haloforge.processes import leash, sockets
+from haloforge.processes import sockets
 from haloforge.processes.tuning import KEPT_MEMORY
 from haloforge.run.rollout.metrics import BusyClock
 from haloforge.trainer.model_trainer import TRAINING_STATE

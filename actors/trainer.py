@@ -21,11 +21,11 @@ import ray
 from haloforge.actors.calls import STATUS_GROUP, await_result, describe_gpus, describe_process
 from haloforge.actors.cluster import check_code
 from haloforge.actors.folders import FileChunk, IncomingFolder, read_folder
+from haloforge.core import leash
 from haloforge.core.errors import RunStopped, lose_process_on_error
 from haloforge.core.files import stop_on_write_error
 from haloforge.core.fingerprints import has_fingerprint
 from haloforge.core.records import TrainingExample
-from haloforge.processes import leash
 from haloforge.processes.tuning import (
     KEPT_MEMORY,
     THREAD_WAITING,

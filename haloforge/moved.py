@@ -41,7 +41,7 @@ MOVED = {
     "machine.hub": "model.hub",
     "machine.installing": "readiness.installing",
     "machine.interrupts": "processes.interrupts",
-    "machine.leash": "processes.leash",
+    "machine.leash": "core.leash",
     "machine.needs": "hardware.needs",
     "machine.paths": "core.paths",
     "machine.sizing": "hardware.sizing",

@@ -7,10 +7,9 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
 from typing import Any
 
-from haloforge.processes import leash
+from haloforge.core import leash
 
 HALOFORGE = (sys.executable, "-P", "-m", "haloforge")
 POLL_S = 2.0
@@ -20,7 +19,7 @@ def start_child(command: Sequence[str], variables: Mapping[str, str], **streams:
     """Start a process that ends when this one does, with `variables` added to its environment."""
     # Make the child import this same haloforge, even if that is a job's copy and not the installed one.
     import_paths = [os.path.dirname(sys.modules["haloforge"].__path__[0]), os.environ.get("PYTHONPATH")]
-    environment = {**os.environ, _make_leash(): "1", "PYTHONPATH": os.pathsep.join(filter(None, import_paths))}
+    environment = {**os.environ, leash.hold_children(): "1", "PYTHONPATH": os.pathsep.join(filter(None, import_paths))}
     return subprocess.Popen(command, env={**environment, **variables}, start_new_session=True, **streams)
 
 
@@ -58,10 +57,3 @@ def run_child(
     if received:
         raise SystemExit(128 + received[0])
     return child.returncode
-
-
-@cache
-def _make_leash() -> str:
-    token = leash.make_token()
-    leash.kill_at_exit(token)
-    return token

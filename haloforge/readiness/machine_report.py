@@ -18,12 +18,12 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
+from haloforge.core import leash
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.escapes import format_json
 from haloforge.core.files import write_text
 from haloforge.hardware.measuring import measure_hardware
 from haloforge.judge import sandbox
-from haloforge.processes import leash
 from haloforge.progress.terminal import show
 from haloforge.readiness import format_checks, hardware, on_device, placement_trial, software
 from haloforge.readiness.machine import Machine

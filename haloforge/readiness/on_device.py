@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
+from haloforge.core import leash
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import RunStopped
 from haloforge.core.records import SampleRequest, Task, TrainingExample
@@ -25,7 +26,6 @@ from haloforge.engine.sync_check import check_tensors, rms_difference
 from haloforge.hardware import builds, devices, formats
 from haloforge.hardware.budgets import MAX_ENGINE_GPU_SHARE, compute_free_share
 from haloforge.model.metadata import read_adapter_shape
-from haloforge.processes import leash
 from haloforge.readiness.machine import Machine
 from haloforge.readiness.selftest_steps import ensure_untrained_model
 from haloforge.trainer.plan import UpdatePlan

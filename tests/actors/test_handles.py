@@ -13,9 +13,9 @@ import pytest
 
 from haloforge.actors import generator, sft, trainer
 from haloforge.actors.cluster import Cluster, Node, pin_to_node
+from haloforge.core import leash
 from haloforge.core.errors import ProcessLost, RunStopped
 from haloforge.engine.settings import EngineSettings
-from haloforge.processes import leash
 from haloforge.trainer.plan import CyclePart, UpdatePlan
 from haloforge.trainer.settings import TrainerSettings
 from haloforge.trainer.sft import SftJob

@@ -17,8 +17,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from haloforge.core import leash
 from haloforge.data.history import HISTORY_FILE
-from haloforge.processes import leash
 from tests.support.tiny_models import build_model
 
 PHRASES = [

@@ -58,7 +58,7 @@ def test_verdicts_need_nothing_of_os_that_a_python_for_old_systems_lacks(level):
 def test_processes_end_with_an_owner_whose_python_lacks_pidfd_open(tmp_path):
     code = """
 import os, subprocess, sys
-from haloforge.processes import leash
+from haloforge.core import leash
 leash._WATCH = sys.argv[1] + leash._WATCH
 name = leash.make_token()
 leash.kill_at_exit(name, grace_s=0)

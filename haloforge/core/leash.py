@@ -15,6 +15,7 @@ from __future__ import annotations
 import os
 import secrets
 import sys
+from functools import cache
 from subprocess import DEVNULL, PIPE, Popen
 
 VARIABLE_PREFIX = "HALOFORGE_LEASH_"
@@ -104,6 +105,14 @@ def kill_at_exit(name: str, *, grace_s: float = 0.5, folders: tuple[str, ...] = 
     `folders` are removed afterwards. A process that has the variable `spared` is not killed for using them.
     """
     _watch(name, grace_s, "at its end", folders, spared)
+
+
+@cache
+def hold_children() -> str:
+    """Return the variable that ends a child and all its descendants with this process, even those that detach."""
+    token = make_token()
+    kill_at_exit(token)
+    return token
 
 
 def kill_now(name: str, *, folders: tuple[str, ...] = ()) -> None:

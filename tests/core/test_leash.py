@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from haloforge.processes import leash
+from haloforge.core import leash
 from tests.support.processes import alive, gone
 
 OWNER = """
 import os, subprocess, sys, time
-from haloforge.processes import leash
+from haloforge.core import leash
 name = leash.make_token()
 os.environ[name] = "1"
 leash.kill_at_exit(name, grace_s=0.1, folders=(sys.argv[1],))
@@ -71,7 +71,7 @@ def test_others_are_left_alone(tmp_path):
 
 def test_a_process_that_hid_its_environment_is_known_by_what_it_has_open(tmp_path):
     code = (
-        "import os, subprocess, sys, time; from haloforge.processes import leash; name = leash.make_token();"
+        "import os, subprocess, sys, time; from haloforge.core import leash; name = leash.make_token();"
         "leash.kill_at_exit(name, grace_s=0.1, folders=(sys.argv[1],));"
         "child = subprocess.Popen(['sleep', '600'], env={}, start_new_session=True,"
         " stdout=open(sys.argv[1] + '/log', 'w')); print(child.pid, flush=True); time.sleep(600)"
@@ -89,7 +89,7 @@ def test_a_process_that_hid_its_environment_is_known_by_what_it_has_open(tmp_pat
 
 SHARING = """
 import os, subprocess, sys, time
-from haloforge.processes import leash
+from haloforge.core import leash
 name = leash.make_token()
 leash.kill_at_exit(name, grace_s=0.1)
 # the engine's way: a process of its own makes the memory, and none of those that could remove it lives to do so
@@ -163,7 +163,7 @@ def test_of_those_with_a_file_open_in_the_folder_only_one_with_the_spared_variab
     with (scratch / "log").open("w") as log:
         step, worker = (subprocess.Popen(["sleep", "600"], stdout=log, env={name: "1"}) for name in ("STEP", "OTHER"))
     watch = f"leash.kill_at_exit(leash.make_token(), grace_s=0, folders={(str(scratch),)}, spared='STEP')"
-    script = f"from haloforge.processes import leash; {watch}"
+    script = f"from haloforge.core import leash; {watch}"
     subprocess.run([sys.executable, "-c", script], check=True)
     try:
         assert worker.wait(120) == -signal.SIGKILL

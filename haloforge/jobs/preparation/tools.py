@@ -91,6 +91,8 @@ def try_episode(config: RaftConfig, task: Task, answer: str) -> Episode | None:
             async with aclosing(runner.open(task)) as session:
                 await session.reset()
                 report = await session.get_reward()
+        if report.is_lost:
+            raise BadInput(f"the environment's process died in an episode without calls, on task {quote_text(task.id)}")
         message = {"role": "assistant", "content": answer}
         return Episode((message,), reward=report.reward, environment=report.attributes)
 

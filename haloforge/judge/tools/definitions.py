@@ -55,19 +55,16 @@ class UsersTools:
         self._settings = settings
         self.functions = [function for name in settings.own_names for function in _find_functions(name)]
         self._factories = _find_factories(settings.environment) if settings.environment else {}
-        self._environments: dict[str | None, Any] = {}
 
-    def get_environment(self, name: str | None) -> Any:
-        """Return the one instance of an environment. As in TRL, it is made once and reset for each episode."""
-        if name not in self._environments:
-            try:
-                environment = self._factories[name]()
-            except Exception as e:
-                raise BadInput(f"environment {self._settings.environment} cannot be made: {explain_error(e)}") from e
-            if not callable(getattr(environment, "reset", None)):
-                raise BadInput(f"environment {self._settings.environment} has no method reset(self, **row); add one")
-            self._environments[name] = environment
-        return self._environments[name]
+    def make_environment(self, name: str | None) -> Any:
+        """Return a new instance. TRL reuses its instances, so that what `reset` forgets reaches the next episode."""
+        try:
+            environment = self._factories[name]()
+        except Exception as e:
+            raise BadInput(f"environment {self._settings.environment} cannot be made: {explain_error(e)}") from e
+        if not callable(getattr(environment, "reset", None)):
+            raise BadInput(f"environment {self._settings.environment} has no method reset(self, **row); add one")
+        return environment
 
     def name_environment(self, row: Mapping[str, Any]) -> str | None:
         """Return the key of a row's environment. None: there is no dict of them."""
@@ -83,7 +80,7 @@ class UsersTools:
 
     @property
     def has_reward(self) -> bool:
-        return any(hasattr(self.get_environment(name), "get_reward") for name in self._factories)
+        return any(hasattr(self.make_environment(name), "get_reward") for name in self._factories)
 
     def list_schemas(self, task: Task) -> tuple[str, ...]:
         """Return the schemas of all tools of a task, the built-in ones first."""
@@ -96,7 +93,7 @@ class UsersTools:
 
         by_environment = {}
         for name in self._factories or [None]:
-            methods = list_methods(self.get_environment(name)) if self._factories else []
+            methods = list_methods(self.make_environment(name)) if self._factories else []
             schemas = [*shared, *map(_describe, methods)]
             _check_names([schema["function"]["name"] for schema in schemas])
             by_environment[name] = tuple(to_json(schema) for schema in schemas)

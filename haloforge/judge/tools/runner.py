@@ -7,25 +7,21 @@ from the reset to the end, so that killing it costs no other episode its state.
 from __future__ import annotations
 
 import asyncio
-import sys
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Protocol, TypeVar
+from contextlib import suppress
+from typing import Any, Protocol
 
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import HaloforgeError, RunStopped
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task, ToolCall
 from haloforge.judge.tasks.prompts import format_prompt_row
-from haloforge.judge.tools import worker
 from haloforge.judge.tools.built_in import BuiltInTools
 from haloforge.judge.tools.definitions import ToolSettings
+from haloforge.judge.tools.pool import ProcessPool
 from haloforge.judge.tools.results import ERROR, TIMEOUT, ToolResult, call_tool, report_failure
 from haloforge.judge.tools.worker import EnvironmentReport
-from haloforge.judge.verifiers import custom
-from haloforge.judge.verifiers.own_process import CALL_TIMEOUT_S, ChildProcess, ProcessFailed, ProcessTimedOut
-
-_T = TypeVar("_T")
+from haloforge.judge.verifiers.own_process import ChildProcess, ProcessFailed, ProcessTimedOut
 
 
 class Session(Protocol):
@@ -47,14 +43,15 @@ class ToolRunner:
     def __init__(self, settings: ToolSettings) -> None:
         self.settings = settings
         self.built_in = BuiltInTools(settings.limits)
-        self.processes = _ProcessPool(settings)
+        self.processes = ProcessPool(settings)
         self._sandbox_threads = ThreadPoolExecutor(count_cpus())
 
     def open(self, task: Task) -> Session:
         return _Session(self, task)
 
     async def call_built_in(self, call: ToolCall, task: Task) -> ToolResult:
-        result = await _run_in(self._sandbox_threads, call_tool, self.built_in.bind(call.name, task), call)
+        tool = self.built_in.bind(call.name, task)
+        result = await asyncio.get_running_loop().run_in_executor(self._sandbox_threads, call_tool, tool, call)
         return result.shorten(self.settings.max_result_characters)
 
     def close(self) -> None:
@@ -75,6 +72,17 @@ class _Session:
     async def reset(self) -> EnvironmentReport:
         if not self._settings.environment:
             return EnvironmentReport()
+
+        # An earlier episode may have doomed the process. Nothing has happened in this one yet, so it can start anew.
+        with suppress(ProcessFailed):
+            return await self._reset_environment()
+        await self.aclose()
+        try:
+            return await self._reset_environment()
+        except ProcessFailed as e:
+            raise self._make_error("reset", str(e)) from e
+
+    async def _reset_environment(self) -> EnvironmentReport:
         self._process = await self._pool.take()
         return await self._ask_environment("reset", _make_row(self._task), self._task.is_scored)
 
@@ -98,7 +106,11 @@ class _Session:
     async def get_reward(self) -> EnvironmentReport:
         if not self._process:
             return EnvironmentReport()
-        return await self._ask_environment("get_reward", self._task.is_scored)
+        try:
+            return await self._ask_environment("get_reward", self._task.is_scored)
+        except ProcessFailed:
+            # A verifier needs only the model's answer, so for it nothing is lost.
+            return EnvironmentReport(is_lost=self._task.is_scored)
 
     async def aclose(self) -> None:
         if self._process:
@@ -106,7 +118,12 @@ class _Session:
             self._process = None
 
     async def _ask_environment(self, method: str, *arguments: Any) -> EnvironmentReport:
-        """Raises RunStopped. The model has not called this method, so its failure is nothing to tell the model."""
+        """The model has not called this method, so its failure is nothing to tell the model.
+
+        Raises:
+            RunStopped: the method has raised an exception, or hangs.
+            ProcessFailed: the process is gone.
+        """
         assert self._process is not None
         try:
             report: EnvironmentReport = await self._pool.ask(
@@ -115,9 +132,12 @@ class _Session:
             return report
         except ProcessTimedOut:
             reason = f"it did not return within {self._settings.timeout_s:g} s (episodes.timeout_s)"
-        except (ProcessFailed, HaloforgeError) as e:
+        except HaloforgeError as e:
             reason = str(e)
-        raise RunStopped(f"the environment's {method} failed on task {quote_text(self._task.id)}: {reason}")
+        raise self._make_error(method, reason)
+
+    def _make_error(self, method: str, reason: str) -> RunStopped:
+        return RunStopped(f"the environment's {method} failed on task {quote_text(self._task.id)}: {reason}")
 
 
 def _make_row(task: Task) -> dict[str, Any]:
@@ -126,81 +146,3 @@ def _make_row(task: Task) -> dict[str, Any]:
         return task.metadata
     answer = {"answer": task.solution.answers[0]} if task.solution else {}
     return answer | format_prompt_row(task)
-
-
-class _ProcessPool:
-    """Up to `settings.processes` workers, which are started when none is idle."""
-
-    def __init__(self, settings: ToolSettings) -> None:
-        self._settings = settings
-        self._threads = ThreadPoolExecutor(settings.processes)
-        self._slots = asyncio.Semaphore(settings.processes)
-        self._starting: dict[ChildProcess, asyncio.Task[None]] = {}
-        self._waiting: list[asyncio.Future[None]] = []
-        self._idle: list[ChildProcess] = []
-        self._alive: set[ChildProcess] = set()
-
-    async def take(self) -> ChildProcess:
-        """Return the first worker that is idle. A start takes longer than most calls, so it is not awaited."""
-        await self._slots.acquire()
-        try:
-            while not self._idle:
-                self._grow()
-                change = asyncio.get_running_loop().create_future()
-                self._waiting.append(change)
-                await change
-            return self._idle.pop()
-        except BaseException:
-            self._slots.release()
-            raise
-
-    def give_back(self, process: ChildProcess) -> None:
-        if process in self._alive:
-            self._idle.append(process)
-        self._slots.release()
-        self._wake_waiting()
-
-    async def ask(self, process: ChildProcess, request: tuple[Any, ...], timeout_s: float) -> Any:
-        """Return the worker's reply. After any error, or a cancellation, its state is unknown, so it is killed."""
-        try:
-            return await _run_in(self._threads, process.call, request, timeout_s)
-        except BaseException:
-            self._alive.discard(process)
-            process.kill(grace_s=0)
-            raise
-
-    def close(self) -> None:
-        while self._alive:
-            self._alive.pop().kill(grace_s=0)
-        self._threads.shutdown(cancel_futures=True)
-
-    def _grow(self) -> None:
-        if len(self._starting) < count_cpus() and len(self._alive) < self._settings.processes:
-            process = ChildProcess(worker.__name__)
-            self._alive.add(process)
-            self._starting[process] = asyncio.create_task(self._start(process))
-
-    async def _start(self, process: ChildProcess) -> None:
-        try:
-            await self.ask(process, ("start", self._settings, sys.path, custom.installed_code), CALL_TIMEOUT_S)
-        except Exception as e:
-            self._wake_waiting(RunStopped(f"a process for the tools did not start: {e}"))
-        else:
-            self._idle.append(process)
-            self._wake_waiting()
-        finally:
-            del self._starting[process]
-
-    def _wake_waiting(self, error: Exception | None = None) -> None:
-        waiting, self._waiting = self._waiting, []
-        for change in waiting:
-            if change.cancelled():
-                continue
-            if error:
-                change.set_exception(error)
-            else:
-                change.set_result(None)
-
-
-async def _run_in(threads: ThreadPoolExecutor, function: Callable[..., _T], *arguments: Any) -> _T:
-    return await asyncio.get_running_loop().run_in_executor(threads, function, *arguments)

@@ -15,6 +15,7 @@ from haloforge.core.records import ToolCall
 from haloforge.core.secrecy import hide_secrets
 from haloforge.judge.tasks.plain import convert_types
 from haloforge.judge.tools.definitions import ENVIRONMENT_COLUMN, ToolSettings, UsersTools, list_methods
+from haloforge.judge.tools.leaks import LeakDetector
 from haloforge.judge.tools.results import ToolResult, call_tool
 from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.base import explain_error
@@ -32,6 +33,8 @@ class EnvironmentReport(NamedTuple):
     reward: float | None = None
     attributes: dict[str, str] | None = None
     """See `Episode.environment`."""
+    is_lost: bool = False
+    """The environment's process has died before it could say what the reward needs."""
 
 
 class _Worker:
@@ -43,12 +46,20 @@ class _Worker:
         self._settings = settings
         self._tools = UsersTools(settings)
         self._functions = self._tools.functions
+        self._leaks = LeakDetector()
+
+    def is_leaking(self) -> bool:
+        return self._leaks.is_leaking()
 
     def reset(self, row: dict[str, Any], copies_attributes: bool) -> EnvironmentReport:
         name = self._tools.name_environment(row)
         if name is not None:
             del row[ENVIRONMENT_COLUMN]
-        self._environment = self._tools.get_environment(name)
+
+        # The last episode's environment goes first, because it may hold what the next one needs, such as a port.
+        self._environment: Any = None
+        self._functions = []
+        self._environment = self._tools.make_environment(name)
         self._functions = [*self._tools.functions, *list_methods(self._environment)]
 
         observation = wait_for(self._environment.reset(**row))

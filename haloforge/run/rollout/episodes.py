@@ -95,7 +95,11 @@ async def play_episode(player: Player, tools: Tools, task: Task, max_calls: int)
                 break
 
         if finish_reason != ENVIRONMENT_LOST:
-            report = await session.get_reward()
+            last_report = await session.get_reward()
+            if last_report.is_lost:
+                finish_reason = ENVIRONMENT_LOST
+            else:
+                report = last_report
 
     failures = Counter(result.failure for result in results if result.failure)
     episode = Episode(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import signal
 from contextlib import aclosing, closing
 
 import pytest
@@ -43,6 +44,12 @@ def touch(file):
     pathlib.Path(file).touch()
 
 def pid():
+    return os.getpid()
+
+HELD = []
+
+def hold(megabytes, files):
+    HELD.append([b"x" * megabytes * 2**20, [open(os.devnull) for _ in range(files)]])
     return os.getpid()
 
 class Counter:
@@ -132,7 +139,7 @@ def test_a_slow_tool_holds_up_no_other_episode(file, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["Counter", "BY_NAME"])
-def test_each_episode_has_an_environment_to_itself_which_is_made_once(file, name):
+def test_each_episode_has_an_environment_to_itself_that_no_other_has_used(file, name):
     async def episode(runner, start):
         async with aclosing(runner.open(make_task(start=start, environment="counter"))) as session:
             opening = await session.reset()
@@ -148,7 +155,7 @@ def test_each_episode_has_an_environment_to_itself_which_is_made_once(file, name
         assert end.reward == (start + 2) / 10
         assert end.attributes.keys() == {"resets", "value", "seen"}
         assert end.attributes["seen"] == repr({start + 2})
-    assert max(int(end.attributes["resets"]) for _, _, end in played) > 1
+        assert end.attributes["resets"] == "1"
 
 
 def test_no_call_waits_for_a_slow_start_once_a_process_is_idle(file, tmp_path):
@@ -179,6 +186,47 @@ def test_a_timeout_ends_the_episode_of_its_environment_and_frees_its_place(file)
 
     hung, added = play(ToolSettings([file], f"{file}:Counter", timeout_s=1, processes=1), episodes)
     assert (hung.failure, hung.ends_episode, added.text) == ("timeout", True, "2")
+
+
+def test_a_process_that_died_while_idle_fails_no_call(file):
+    async def episodes(runner):
+        first = await runner.open(make_task()).call(make_call("pid"))
+        os.kill(int(first.text), signal.SIGKILL)
+        return first, await runner.open(make_task()).call(make_call("pid"))
+
+    first, second = play(ToolSettings([file], processes=1), episodes)
+    assert second.failure == ""
+    assert second.text != first.text
+
+
+def test_an_environment_that_dies_after_its_last_call_costs_only_its_own_episode(file):
+    async def episodes(runner):
+        reports = []
+        for is_killed in (True, False):
+            async with aclosing(runner.open(make_task(start=5))) as session:
+                await session.reset()
+                pid = int((await session.call(make_call("pid"))).text)
+                if is_killed:
+                    os.kill(pid, signal.SIGKILL)
+                reports.append(await session.get_reward())
+        return reports
+
+    reports = play(ToolSettings([file], f"{file}:Counter", processes=1), episodes)
+    assert [(report.is_lost, report.reward) for report in reports] == [(True, None), (False, 0.5)]
+
+
+@pytest.mark.parametrize(
+    ("amounts", "processes"),
+    [([(70, 0)] * 7, 2), ([(0, 70)] * 7, 2), ([(400, 0)] + [(0, 0)] * 6, 1)],
+    ids=["memory", "files", "loaded once"],
+)
+def test_a_process_that_keeps_growing_is_renewed_and_a_large_one_is_not(file, amounts, processes):
+    async def episodes(runner):
+        calls = [make_call("hold", megabytes=megabytes, files=files) for megabytes, files in amounts]
+        return [await runner.open(make_task()).call(call) for call in calls]
+
+    results = play(ToolSettings([file], processes=1), episodes)
+    assert len({int(result.text) for result in results}) == processes
 
 
 def test_a_reset_that_fails_names_the_task_and_the_line(file):

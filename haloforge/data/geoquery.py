@@ -15,6 +15,7 @@ from pathlib import Path
 from haloforge.core.errors import BadInput
 from haloforge.data.hub import fetch_pinned_files
 from haloforge.judge.languages.sql.verifier import SqlVerifier
+from haloforge.judge.profiles import GEOQUERY
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.prompts import parse_task
 
@@ -91,6 +92,7 @@ def _read_questions(file: Path, database: Path) -> Iterator[Row]:
                 "prompt": text,
                 "database": str(database),
                 "show_values": True,
+                "graded_as": GEOQUERY,
                 "reference": sql,
                 "tags": [f"form {form}"],
                 "published_split": sentence["question-split"],

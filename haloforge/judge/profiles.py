@@ -108,6 +108,7 @@ class Profile:
     """Language → stop strings that end an answer which completes the prompt's function."""
 
 
+GEOQUERY = "GeoQuery"
 C_DEMO = "the C demo"
 """The name of the profile for the tasks of `builtin:practice/`."""
 CALLS_HEAD = "def _plain("
@@ -362,6 +363,7 @@ PROFILES = {profile.name: profile for profile in (
         unused=("answer",),
         compare=CompareRule(relative=1e-5, absolute=1e-5, by_value=True),
     ),
+    Profile(GEOQUERY, "", marks=("source split licence",), where={"source": "geoquery"}),  # from `data prepare`
     # Its prompts name no layout. Its rows cannot say `compare`, as their digest identifies the demo's base model.
     Profile(C_DEMO, "", marks=("kind a b tests",), where={"id": r"[a-z_]+-[0-9a-f]{8}", "language": "c"}),
 )}  # fmt: skip

@@ -10,7 +10,7 @@ import pytest
 from haloforge.core.errors import BadInput
 from haloforge.data.stats import describe_file
 from haloforge.judge.judge import close_judges, get_judge
-from haloforge.judge.profiles import C_DEMO, PROFILES
+from haloforge.judge.profiles import C_DEMO, GEOQUERY, PROFILES
 from haloforge.judge.tasks.compare import find_rule, matches_expected
 from haloforge.judge.tasks.prompts import add_solution, compute_content_digest, format_prompt_row, parse_task
 from haloforge.trainer.sft_rows import parse_sft_row
@@ -45,7 +45,7 @@ def passes(row, text):
 
 
 def test_every_profile_has_a_row_in_the_tests_and_names_its_grader_by_commit_and_file():
-    assert {name for name, _ in ROWS} - {""} == PROFILES.keys() - {C_DEMO}  # tests/demo reads its rows
+    assert {name for name, _ in ROWS} - {""} == PROFILES.keys() - {C_DEMO, GEOQUERY}  # haloforge writes their rows
     for profile in PROFILES.values():
         assert not profile.grader or re.match(r"[\w-]+/[\w-]+@[0-9a-f]{10} \S+", profile.grader)
 

@@ -38,6 +38,8 @@ class Rule:
     """What counts when two results are compared."""
 
     duplicates: bool = False
+    distinct: bool = False
+    """Whether an answer may repeat a row only if the reference repeats one. Otherwise duplicates do not count."""
     order: bool = False
     column_order: bool = True
     is_official: bool = False
@@ -56,11 +58,15 @@ RULES = {
 """The values of a row's `compare`."""
 
 
-def find_rule(compare: str | None, reference: str) -> Rule:
-    """Return the rule that a row names. Without one, the order counts if the reference sorts its result."""
+def find_rule(compare: str | None, reference: str, is_public: bool = False) -> Rule:
+    """Return the rule that a row names. Without one, the order counts if the reference sorts its result.
+
+    Args:
+        is_public: whether the row is from a public dataset, whose published scores compare rows as sets.
+    """
     if compare == SPIDER:
         return replace(RULES[SPIDER], order="order by" in reference.lower())
-    return RULES[compare] if compare else Rule(order=has_order(reference))
+    return RULES[compare] if compare else Rule(distinct=not is_public, order=has_order(reference))
 
 
 def asks_for_order(question: str) -> bool:
@@ -83,6 +89,7 @@ class Expected:
         tie_variants: Sequence[Rows] = (),
         backwards: Rows | None = None,
         is_secret: bool = False,
+        is_distinct: bool = False,
     ) -> None:
         """Collect the reference's results.
 
@@ -90,7 +97,9 @@ class Expected:
             tie_variants: the rows with ties sorted in ascending and in descending order (text.break_ties).
             backwards: the rows when SQLite scans each table in reverse.
             is_secret: whether the rows come from a column of secrets, so that no verdict may show them.
+            is_distinct: whether a result that repeats a row is wrong.
         """
+        self.is_distinct = is_distinct
         self._rule = rule
         self._is_secret = is_secret
         self.rows = self._normalise(rows)

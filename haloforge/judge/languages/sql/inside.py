@@ -88,12 +88,15 @@ def _run_query(connection: sqlite3.Connection, query: str, max_rows: int | None,
 
     rows: list[tuple[object, ...]] = []
     seen: set[tuple[object, ...]] = set()
+    repeats_a_row = False
     try:
         for row in connection.execute(query):
-            if row not in seen:
-                rows.append(row)
-                if not duplicates:
-                    seen.add(row)
+            if row in seen:
+                repeats_a_row = True
+                continue
+            rows.append(row)
+            if not duplicates:
+                seen.add(row)
             if max_rows is not None and len(rows) > max_rows:
                 return {"failure": TOO_MANY_ROWS, "error": f"more than {max_rows} rows"}
     except MemoryError:
@@ -104,7 +107,12 @@ def _run_query(connection: sqlite3.Connection, query: str, max_rows: int | None,
         return {"failure": FAILED if started else INVALID, "error": str(e)}
 
     reads_a_secret = any(hide_secrets("whatever it holds", column) == HIDDEN for column in columns_read)
-    return {"rows": rows, "reads_a_table": bool(columns_read), "reads_a_secret": reads_a_secret}
+    return {
+        "rows": rows,
+        "repeats_a_row": repeats_a_row,
+        "reads_a_table": bool(columns_read),
+        "reads_a_secret": reads_a_secret,
+    }
 
 
 def run_script(script: bytes) -> None:

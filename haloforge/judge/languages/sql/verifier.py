@@ -51,6 +51,8 @@ class _QueryResult:
     """What a query gave on one database: rows, or a failing status with its reason."""
 
     rows: Rows = ()
+    repeats_a_row: bool = False
+    """Whether duplicates were left out of `rows`, as they are unless the rule counts them."""
     reads_a_table: bool = False
     reads_a_secret: bool = False
     status: str = ""
@@ -248,23 +250,33 @@ class SqlVerifier(Verifier):
         if database is None:
             return [_Checks(Rule(), fault="the task has no database")]
         references = [(task.reference or "", task.tests), *((other, "") for other in database.other_references)]
+        is_public = bool(task.graded_as)
         all_checks = [
             self._remember_checks(
-                database.path, database.digest, reference, expected_rows, task.compare, task.memory_mb
+                database.path, database.digest, reference, expected_rows, task.compare, is_public, task.memory_mb
             )
             for reference, expected_rows in references
         ]
         return all_checks[:1] + [checks for checks in all_checks[1:] if not checks.fault]
 
     def _make_checks(
-        self, path: str, digest: str, reference: str, expected_rows: str, compare: str | None, memory_mb: int | None
+        self,
+        path: str,
+        digest: str,
+        reference: str,
+        expected_rows: str,
+        compare: str | None,
+        is_public: bool,
+        memory_mb: int | None,
     ) -> _Checks:
         """Run the reference. `expected_rows` is the row's field of that name as JSON, or empty."""
         snapshot = databases.find_snapshot(path, digest)
         query = _rewrite(text.strip_end(reference), compare, snapshot)
-        rule = find_rule(compare, query)
+        rule = find_rule(compare, query, is_public)
         if not reference:
-            return _Checks(rule, {snapshot: Expected(_parse_rows(json.loads(expected_rows)), rule)}, must_read=True)
+            rows = _parse_rows(json.loads(expected_rows))
+            is_distinct = rule.distinct and len(set(rows)) == len(rows)
+            return _Checks(rule, {snapshot: Expected(rows, rule, is_distinct=is_distinct)}, must_read=True)
         if text.calls(query, "random", "randomblob"):
             return _Checks(rule, fault="its reference gives random rows")
 
@@ -278,6 +290,9 @@ class SqlVerifier(Verifier):
             if original_result.status:
                 reason = ": ".join(filter(None, (original_result.details, original_result.error)))
                 raise BadInput(f"its reference {reason}")
+
+            if original_result.repeats_a_row:  # then duplicates do not count on any copy either
+                rule = replace(rule, distinct=False)
 
             # A generic sample may lack the rows that the query is about. Then sample again for this query.
             original = expected.pop(snapshot)
@@ -314,14 +329,25 @@ class SqlVerifier(Verifier):
             copies = [path for path in rows if path != snapshot]
             reverse_scans, _ = run([(path, query, None) for path in copies], backwards=True)
 
+        # Its result shows whether the reference removes duplicates, be it by DISTINCT, GROUP BY, UNION or EXISTS.
+        repeating = {path for path, result in zip(paths, results, strict=True) if result.repeats_a_row}
+        removes_duplicates = rule.distinct and snapshot not in repeating
+
         expected = {}
         backwards = {path: result.rows for path, result in zip(copies, reverse_scans, strict=True)}
         for number, (path, result_rows) in enumerate(rows.items()):
             both_ways = tie_results[2 * number : 2 * number + 2]
             pair = [result.rows for result in both_ways if not result.status]
             ties = pair if len(pair) == 2 else ()
+            # Where one row is expected, a copy may have a new tie, for which a right query gives that row twice.
+            may_have_new_tie = path != snapshot and len(result_rows) == 1
             expected[path] = Expected(
-                result_rows, rule, ties, backwards=backwards.get(path, result_rows), is_secret=results[0].reads_a_secret
+                result_rows,
+                rule,
+                ties,
+                backwards=backwards.get(path, result_rows),
+                is_secret=results[0].reads_a_secret,
+                is_distinct=removes_duplicates and path not in repeating and not may_have_new_tie,
             )
         return expected, results[0], cpu_s
 
@@ -368,11 +394,14 @@ def _misses_rightly(result: _QueryResult, expected: Expected, original: Expected
 
 def _find_failure(result: _QueryResult, expected: Expected) -> _QueryResult:
     """Return a result whose status says why `result` is wrong. The status is empty if `result` is right."""
-    if result.status or expected.accepts(result.rows):
+    if result.status:
         return result
-    return _QueryResult(
-        status=r.WRONG_ANSWER, details=f"gives {expected.explain_difference(result.rows, result.reads_a_secret)}"
-    )
+    if not expected.accepts(result.rows):
+        difference = expected.explain_difference(result.rows, result.reads_a_secret)
+        return _QueryResult(status=r.WRONG_ANSWER, details=f"gives {difference}")
+    if expected.is_distinct and result.repeats_a_row:
+        return _QueryResult(status=r.WRONG_ANSWER, details="gives the right rows, but repeats some; expected each once")
+    return result
 
 
 def _run_queries(
@@ -416,7 +445,8 @@ def _run_queries(
 def _parse_result(line: str) -> _QueryResult:
     parsed = json.loads(line, object_hook=lambda value: bytes.fromhex(value["hex"]) if "hex" in value else value)
     if "rows" in parsed:
-        return _QueryResult(_parse_rows(parsed["rows"]), parsed["reads_a_table"], parsed["reads_a_secret"])
+        rows = _parse_rows(parsed["rows"])
+        return _QueryResult(rows, parsed["repeats_a_row"], parsed["reads_a_table"], parsed["reads_a_secret"])
     status, details = _FAILURES[parsed["failure"]]
     return _QueryResult(status=status, details=details, error=parsed["error"])
 

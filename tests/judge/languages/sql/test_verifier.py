@@ -12,6 +12,8 @@ from tests.support.shop import COUNT_UP, judge, make_task, write_database
 OLDEST = "SELECT name FROM customers WHERE age = (SELECT MAX(age) FROM customers)"
 CITIES = "SELECT city FROM customers"
 BY_AGE = "SELECT name FROM customers ORDER BY age"
+BUYERS = "SELECT name FROM customers WHERE id IN (SELECT customer_id FROM orders)"
+JOINED = "FROM customers JOIN orders ON customer_id = customers.id"
 
 
 @pytest.mark.parametrize(
@@ -20,6 +22,16 @@ BY_AGE = "SELECT name FROM customers ORDER BY age"
         (OLDEST, "SELECT name FROM customers ORDER BY age DESC LIMIT 1", None, True),
         (OLDEST, "SELECT name, age FROM customers ORDER BY age DESC LIMIT 1", None, False),
         (CITIES, "SELECT DISTINCT city FROM customers ORDER BY 1", None, True),
+        # Duplicates count where the reference has none, however it removes them.
+        ("SELECT DISTINCT city FROM customers", CITIES, None, False),
+        (f"{CITIES} GROUP BY city ORDER BY 1", f"{CITIES} ORDER BY 1", None, False),
+        (f"{CITIES} UNION {CITIES}", f"{CITIES} UNION ALL {CITIES}", None, False),
+        (BUYERS, f"SELECT name {JOINED}", None, False),
+        (BUYERS, f"SELECT DISTINCT name {JOINED}", None, True),
+        ("SELECT DISTINCT city FROM customers", f"{CITIES} GROUP BY city", None, True),
+        ("SELECT DISTINCT city FROM customers", CITIES, "set", True),
+        ("SELECT DISTINCT city FROM customers", CITIES, "bird", True),
+        (CITIES, f"{CITIES} UNION ALL {CITIES}", None, True),
         (CITIES, "SELECT DISTINCT city FROM customers", "multiset", False),
         (CITIES, f"{CITIES} ORDER BY 1", "multiset", True),
         (CITIES, f"{CITIES} ORDER BY 1", "ordered", False),
@@ -59,7 +71,7 @@ def test_results_are_compared_as_the_row_says(shop, reference, answer, compare, 
         (OLDEST, "SELECT 'Flo'"),
         (OLDEST, "SELECT name FROM customers ORDER BY id DESC LIMIT 1"),
         ("SELECT COUNT(*) FROM orders", "SELECT 8"),
-        ("SELECT MAX(total) FROM orders", "SELECT 99 FROM orders"),
+        ("SELECT MAX(total) FROM orders", "SELECT DISTINCT 99 FROM orders"),
         ("SELECT city FROM customers WHERE name = 'Di'", f"{CITIES} WHERE age < 20"),
     ],
 )
@@ -67,6 +79,15 @@ def test_a_constant_or_lucky_query_fails_on_a_changed_copy(shop, reference, luck
     result = judge(shop, reference, lucky)
     assert (result.success, result.metadata["right_on_database"]) == (False, True)
     assert get_verifier("sql", copies=False).verify(lucky, make_task(shop, reference)).success
+
+
+def test_listed_rows_are_expected_once_and_a_public_set_keeps_comparing_sets(shop):
+    listed = judge(shop, None, CITIES, expected_rows=["Oslo", "Rome", "Lima", "Bern"])
+    assert (listed.status, listed.metadata["lenient"]) == ("wrong_answer", True)
+    assert "repeats some" in listed.details
+
+    prepared = {"source": "geoquery", "split": "dev", "licence": "unclear"}
+    assert judge(shop, f"{CITIES} GROUP BY city", CITIES, **prepared).success
 
 
 def test_a_copy_with_a_new_tie_is_not_used(tmp_path, home):
@@ -115,7 +136,7 @@ def test_the_clock_stands_still(shop, now):
 
 
 def test_a_text_that_only_looks_like_the_clock_is_left_alone(shop):
-    query = "SELECT 'current_date', upper('now') FROM orders"
+    query = "SELECT 'current_date', upper('now') FROM orders LIMIT 1"
     assert judge(shop, None, query, expected_rows=[["current_date", "NOW"]]).success
 
 

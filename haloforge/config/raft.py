@@ -86,7 +86,7 @@ class RaftBlock(Block):
     (docs/guides/training.md#few-shot-context-and-prefill)."""
     objective: str = "raft"
     """raft: cross-entropy on the best samples. rloo, grpo: a policy gradient on all samples of the prompts whose
-    rewards differ. A step then has the samples of `training.batch_size` prompts, at `training.refining_rate`
+    rewards differ. A step then has the samples of `training.batch_size` prompts
     (docs/concepts/objectives.md)."""
     clip_low: Share = 0.2
     """With rloo and grpo: the importance ratio is clipped below at 1 − clip_low, as in PPO."""
@@ -258,11 +258,12 @@ class TrainingBlock(OptimizerBlock):
     gradient_accumulation_steps: Positive = 1
     """Batches per optimizer step."""
     learning_rate: LearningRate = recipe.LEARNING_RATES["lora"]
-    """Learning rate of the first cycle; see raft.lr_decay. The methods sparse and full get a tenth of this default.
-    Lower it if kinds of tasks that you do not train on get worse."""
+    """Learning rate; see also refining_rate and raft.lr_decay. A rate that you set is used by every objective and
+    after SFT. The methods sparse and full get a tenth of this default. Lower it if kinds of tasks that you do not train
+    on get worse."""
     refining_rate: LearningRate | None = None
     """The learning rate that replaces learning_rate after SFT epochs, with rloo and grpo, and once `raft.refine` takes
-    effect; unset: a quarter of learning_rate."""
+    effect; unset: the learning_rate that you set, or else a quarter of its default."""
     warmup_steps: Count = recipe.WARMUP_STEPS
     """With on-policy updates: learning-rate warm-up steps of a new optimizer."""
     keep_optimizer: bool = True

@@ -48,12 +48,14 @@ def resolve_schedule(config: RaftConfig) -> Schedule:
     training = config.training
     generation = config.generation
 
+    is_rate_set = "learning_rate" in training.model_fields_set
+    refining_share = 1.0 if is_rate_set else recipe.REFINING_SHARE
     # Whoever sets a refining rate wants it used, whatever the first rate is.
-    may_lower_rate = bool(training.refining_rate) or "learning_rate" not in training.model_fields_set
+    may_lower_rate = bool(training.refining_rate) or not is_rate_set
     may_raise_temperature = "temperature" not in generation.model_fields_set and generation.temperature_start is None
     return Schedule(
         learning_rate=training.learning_rate,
-        refining_rate=training.refining_rate or recipe.REFINING_SHARE * training.learning_rate,
+        refining_rate=training.refining_rate or refining_share * training.learning_rate,
         lowers_rate=config.raft.refines and may_lower_rate,
         refining_temperature=recipe.REFINING_TEMPERATURE if config.raft.refines and may_raise_temperature else None,
         shortens_last_answers="max_new_tokens" not in generation.model_fields_set,
@@ -82,10 +84,13 @@ def describe_schedule(schedule: Schedule, config: RaftConfig, may_use_sft: bool,
     refining_rate = f"{schedule.refining_rate:g} (training.refining_rate)"
     later = f"after {recipe.FIRST_SAMPLES} samples"
 
-    rates = refining_rate if starts_refining else first_rate
-    if schedule.lowers_rate and not starts_refining:
+    has_two_rates = schedule.refining_rate != schedule.learning_rate
+    may_change = has_two_rates and not starts_refining
+
+    rates = refining_rate if has_two_rates and starts_refining else first_rate
+    if may_change and schedule.lowers_rate:
         rates += f", and {later} {refining_rate}"
-    if may_use_sft and not starts_refining:
+    if may_change and may_use_sft:
         rates += f"; after SFT that is kept, {refining_rate} throughout"
     if config.raft.lr_decay != 1:
         rates += f"; times {config.raft.lr_decay:g} after each cycle (raft.lr_decay)"

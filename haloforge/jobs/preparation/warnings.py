@@ -57,6 +57,11 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
             "training.refining_rate",
             "without references or advantages (raft.objective), unless raft.refine acts on adaptive on-policy updates",
         ),
+        (
+            has_advantages and config.training.refining_rate and not prepared.references,
+            "training.learning_rate",
+            f"beside training.refining_rate with objective {raft.objective_name}",
+        ),
         (raft.selection == "global", "raft.max_kept_per_prompt", "with raft.selection: global"),
         (has_advantages, "raft.keep_top_percent raft.max_kept_per_prompt", f"with objective {raft.objective_name}"),
         (not has_advantages, "raft.clip_low raft.clip_high raft.clip_cap", f"with objective {raft.objective_name}"),

@@ -112,8 +112,10 @@ def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
     if run.reference_cycles and not (is_raft_trained or run.best.cycle):
         return "SFT has not improved the validation score, and RAFT has not started: continue the run"
 
-    rate = settings.get("training", {}).get("learning_rate")
     if is_worse:
+        # GRPO, RLOO and RAFT after SFT may have trained far below the config's rate.
+        rates = [entry["learning_rate"] for entry in cycles if entry.get("learning_rate")]
+        rate = min(rates, default=settings.get("training", {}).get("learning_rate"))
         lower_rate = f"--learning-rate {rate / 3:.1g}" if rate else "a lower --learning-rate"
         return f"the learning rate is too high: try {lower_rate} (in a new run)"
 

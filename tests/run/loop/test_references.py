@@ -81,11 +81,11 @@ def test_a_run_that_gives_up_after_dropped_references_is_not_told_to_go_on(tmp_p
     assert "continue the run" not in read_ending(tmp_path, state="stopped")
 
 
-def test_only_references_that_pass_are_learned_and_raft_goes_on_gently_from_their_average(tmp_path):
+def test_only_references_that_pass_are_learned_and_raft_goes_on_at_the_typed_rate_from_their_average(tmp_path):
     play(run := make(tmp_path, (0.1, 0.4, 0.6, 0.9)))
     assert list_trained(run, 1) == list_trained(run, 2) == {id_ for id_ in TASKS if not id_.endswith("0")}
     assert {request.cycle for request in run.generator.requests if request.for_training} == {3}
-    assert {cycle: rate for cycle, _, rate in run.trainer.updates} == {1: 0.001, 2: 0.001, 3: 0.00025}
+    assert {cycle: rate for cycle, _, rate in run.trainer.updates} == {1: 0.001, 2: 0.001, 3: 0.001}
     assert find_first_sampled_adapter(run) == read_adapter(tmp_path / "cycle_2_final")
     assert run.trainer.restored[0] == tmp_path / "cycle_2_final"
 

@@ -17,7 +17,7 @@ from tests.support.fake_runs import make_small, play
 
 TYPED_DEFAULTS = {"training.learning_rate": 2e-4, "generation.temperature": 0.7, "generation.max_new_tokens": 1024}
 UNSET = Schedule(2e-4, 5e-5, lowers_rate=True, refining_temperature=1.0, shortens_last_answers=True)
-CONSTANT = Schedule(2e-4, 5e-5, lowers_rate=False, refining_temperature=None, shortens_last_answers=False)
+CONSTANT = Schedule(2e-4, 2e-4, lowers_rate=False, refining_temperature=None, shortens_last_answers=False)
 
 
 def make_curriculum(path, typed, control_of=None, references=None):
@@ -74,16 +74,22 @@ def test_in_a_run_of_an_earlier_release_only_changed_values_stay(tmp_path, typed
     assert make_curriculum(tmp_path, typed).schedule == expected
 
 
-@pytest.mark.parametrize(
-    ("objective", "rate", "key"), [("raft", 0.001, "learning_rate"), ("grpo", 0.00025, "refining_rate")]
-)
-def test_a_run_prints_the_rate_that_it_trains_at_and_stores_it(tmp_path, caplog, objective, rate, key):
+@pytest.mark.parametrize("objective", ["raft", "rloo", "grpo"])
+def test_a_run_trains_at_the_typed_rate_and_prints_it(tmp_path, caplog, objective):
     caplog.set_level(logging.INFO, "haloforge")
     run = make_small(tmp_path, num_cycles=1, objective=objective)
     play(run)
-    assert {used for _, _, used in run.trainer.updates} == {rate}
-    assert f"learning rate of {objective}: {rate} (training.{key})" in caplog.messages
-    assert RunFolder.read(tmp_path).statistics["run"]["schedule"][key] == rate
+    assert {used for _, _, used in run.trainer.updates} == {0.001}
+    assert f"learning rate of {objective}: 0.001 (training.learning_rate)" in caplog.messages
+    assert RunFolder.read(tmp_path).statistics["run"]["schedule"]["refining_rate"] == 0.001
+
+
+def test_a_typed_rate_also_holds_after_sft(tmp_path):
+    curriculum = make_curriculum(tmp_path, {"training.learning_rate": 1e-5}, references=FakeReferences())
+    assert curriculum.describe_schedule(is_from_adapter=False)[:2] == [
+        "learning rate of SFT: 1e-05 (training.learning_rate)",
+        "learning rate of raft: 1e-05 (training.learning_rate)",
+    ]
 
 
 def test_every_rate_and_temperature_is_named_with_its_key(tmp_path):

@@ -11,5 +11,6 @@ if __name__ == "__main__":
     say_limits(needs_linux=True)
     from haloforge.commands.entry import run_app
     from haloforge.commands.raft import app
+    from haloforge.commands.repeated_options import make_strict
 
-    run_app(app)
+    run_app(make_strict(app))

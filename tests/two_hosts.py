@@ -23,12 +23,13 @@ from tests.support.hosts import CHECKOUT, HALOFORGE_HOME, HOME, PYTHON, Host, ho
 from tests.support.tiny_models import build_model
 from tests.support.whole_runs import CASES, PHRASES, PROGRAM, TIMINGS
 
-SFT = (
-    *("python", "-m", "haloforge.sft", "--model", "tiny", "--data", "mine/data.jsonl", "--output", "sft"),
-    *("--epochs", "160", "--set=method=full", "--set=hardware.bf16=false", "--set=data.validation_split=0"),
+SFT_START = (
+    *("python", "-m", "haloforge.sft", "--model", "tiny", "--data", "mine/data.jsonl"),
+    *("--set=method=full", "--set=hardware.bf16=false", "--set=data.validation_split=0"),
     *("--set=training.batch_size=8", "--set=training.gradient_accumulation_steps=1"),
     "--set=training.learning_rate=3e-3",
 )
+SFT = (*SFT_START, "--output", "sft", "--epochs", "160")
 CONFIG = """
 model: sft/final_model
 prompts: mine/prompts.jsonl
@@ -203,7 +204,8 @@ def play(made: Cluster) -> Played:
 
     edit(head.path(CHECKOUT / "haloforge/engine/seeds.py"))
     outside = head.run(
-        PYTHON, *SFT[1:], "--output", HOME / "outside", "--epochs", "2", f"--set=placement.trainer_node={second.name}",
+        PYTHON, *SFT_START[1:], "--output", HOME / "outside", "--epochs", "2",
+        f"--set=placement.trainer_node={second.name}",
         env={"RAY_ADDRESS": f"{head.ip}:6379"},
     )  # fmt: skip
     left = made.stop()

@@ -12,7 +12,7 @@ import typer
 from haloforge import config as schema
 from haloforge.commands.benchmark_job import measure_and_print, print_ranking
 from haloforge.commands.database import Database, NoValues, Tables, choose_database
-from haloforge.commands.options import Debug, Quiet, Set, SkipBad
+from haloforge.commands.options import Debug, Quiet, Set, SkipBad, collect_settings
 from haloforge.commands.raft import Environment, Temperature, Tools, Verifier
 from haloforge.config import RaftConfig
 from haloforge.config.idle import is_for_training
@@ -53,6 +53,15 @@ Fresh = Annotated[bool, typer.Option("--fresh", help="discard stored samples and
 GroupWith = Annotated[
     str | None, typer.Option(hidden=True, help="more tasks of the same dataset, to tell labels from related tasks")
 ]
+
+OPTIONS_OF_FULL = {
+    "model.name": "--model",
+    "prompts": "--tasks",
+    "evaluation.prompts": "--held-out",
+    "raft.num_cycles": "--cycles",
+    "output_dir": "--output",
+}
+"""The settings that `benchmark full` takes from its own options, which have defaults."""
 
 
 @app.command()
@@ -98,6 +107,7 @@ def run(
             samples = 0 if server else 20
 
         flag_values = {
+            "prompts": prompts,
             "verifier.type": verifier,
             "episodes.tools": tools or None,
             "episodes.environment": environment,
@@ -105,10 +115,9 @@ def run(
             "verifier.skip_bad": skip_bad or None,
         }
         settings = resolve_settings(config, set_, flag_values)
-        task_file = prompts or settings.prompts
+        task_file = settings.prompts
         if not task_file:
             raise BadInput("name the tasks with --prompts")
-        settings = settings.with_values({"prompts": task_file})
 
         from haloforge.benchmark.forms import add_examples, add_own_answers
         from haloforge.benchmark.own_answers import has_run_statistics
@@ -279,6 +288,10 @@ def full(
     with exit_on_error(debug, quiet), offer_engine_server():
         if (model is None) == (suite is None):
             raise BadInput("name a model with --model, or several with --suite")
+        for key in collect_settings({}, set_):
+            if key in OPTIONS_OF_FULL:
+                raise BadInput(f"--set {key} would have no effect here; use {OPTIONS_OF_FULL[key]}")
+
         summary: dict[str, Any] = {}
         root = paths.resolve_output(output)
         folders = {name: root / Path(name).name for name in MODEL_SUITES[suite]} if suite else {str(model): root}
@@ -304,15 +317,16 @@ def full(
         show(f"summary: {paths.format_path(root / SUMMARY_FILE)}")
 
 
-def resolve_settings(config: str | None, set_: list[str] | None, typed: dict[str, Any]) -> RaftConfig:
-    """Merge and validate the settings. Flags (`typed`) override `--set`, which overrides the config file."""
+def resolve_settings(
+    config: str | None, set_: list[str] | None, flags: dict[str, Any], presets: dict[str, Any] | None = None
+) -> RaftConfig:
+    """Merge and validate the settings. Flags and `--set` override the command's `presets`, and those the file."""
     from haloforge.jobs.preparation.tools import use_environment_reward
 
     layers = [schema.read_layer(schema.find_config(config))] if config else []
-    values = dict(schema.parse_setting(text) for text in set_ or [])
+    values = (presets or {}) | collect_settings(flags, set_)
     for key in filter(is_for_training, values):
         logging.getLogger("haloforge").warning("%s has no effect in a benchmark", key)
-    values |= {key: value for key, value in typed.items() if value is not None}
     resolved = schema.resolve(RaftConfig, [*layers, schema.ConfigLayer("command line", values)])
     return use_environment_reward(resolved.config)
 
@@ -329,7 +343,8 @@ def rebuild_command(context: typer.Context) -> tuple[str, ...]:
             words.append(flag)
         elif isinstance(value, list | tuple):
             for item in value:
-                words += [flag, str(item)]
+                if not str(item).startswith("generation.project_form="):  # a local model's --form
+                    words += [flag, str(item)]
         else:
             words += [flag, str(value)]
     return tuple(words)
@@ -359,6 +374,6 @@ def choose_server(
     from haloforge.benchmark.served import Server
 
     fields: dict[str, Any] = {}
-    for text in request or ():
-        set_nested(fields, *schema.parse_setting(text, "--request", "reasoning_effort=low"))
+    for key, value in collect_settings({}, request, "--request", "reasoning_effort=low").items():
+        set_nested(fields, key, value)
     return Server(url, at_once, form or "auto", fields)

@@ -12,6 +12,7 @@ from typer.core import TyperGroup
 
 from haloforge import __version__
 from haloforge.commands.entry import run_app
+from haloforge.commands.repeated_options import make_strict
 
 
 class Command(NamedTuple):
@@ -113,7 +114,7 @@ def build_app(loaded: Container[str] = COMMANDS) -> typer.Typer:
             app.add_typer(command, name=name, help=summary, cls=DescribedGroup)
         else:
             app.command(name, short_help=summary, cls=module.BareClusterOption if name == "verify" else None)(command)
-    return app
+    return make_strict(app)
 
 
 def version() -> None:

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from haloforge import config as schema
-from haloforge.commands.options import Set
+from haloforge.commands.options import Set, collect_settings
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.former_keys import FORMER_RAFT_KEYS, FORMER_SFT_KEYS
 from haloforge.config.other_names import FINE_TUNING_KEYS, LLAMAHOME_KEYS
@@ -30,7 +30,7 @@ def show(
 ) -> None:
     """Print every value that a run would have here, and where it comes from."""
     with exit_on_error():
-        overrides = dict(schema.parse_setting(text) for text in set_ or [])
+        overrides = collect_settings({}, set_)
         keys = set(overrides)
         if config:
             keys.update(schema.read_layer(schema.find_config(config)).values)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from haloforge.commands import mining
-from haloforge.commands.options import Debug, SkipBad
+from haloforge.commands.options import Debug, SkipBad, collect_settings
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES, BadInput
 from haloforge.core.ownership import has_rows_with, require_own_file
@@ -212,7 +212,6 @@ def validate(
 
     Exits with 1 if a reference fails, or cannot run here.
     """
-    from haloforge.config import parse_setting
     from haloforge.core.files import format_json_line, replace_file, stop_on_write_error
     from haloforge.data.audit import check_auditable, describe_findings, make_finding_row
     from haloforge.judge.judge import Judge
@@ -237,11 +236,8 @@ def validate(
         with stop_on_write_error(report):
             report.parent.mkdir(parents=True, exist_ok=True)
 
-        settings = dict(parse_setting(text, "--args", "cpu_s=2") for text in args or [])
-        if max_workers:
-            settings["max_workers"] = max_workers
-        if packages:
-            settings["python_packages"] = packages.split(",")
+        flag_values = {"max_workers": max_workers, "python_packages": packages.split(",") if packages else None}
+        settings = collect_settings(flag_values, args, "--args", "cpu_s=2")
         judge = Judge(verifier, settings)
         untried = check_auditable(prompts, judge, bad_rows)
         untried_ids = {finding.id for finding in untried}

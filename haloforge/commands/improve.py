@@ -7,11 +7,10 @@ from typing import Annotated
 
 import typer
 
-from haloforge import config as schema
 from haloforge.commands.data import MaxCost, MaxTokens, Price, Url
 from haloforge.commands.database import Database, NoValues, Tables, choose_database
 from haloforge.commands.mining import Env, Python, TestCommand
-from haloforge.commands.options import Debug, Set
+from haloforge.commands.options import Debug, Set, collect_settings
 from haloforge.commands.raft import Hours, Until
 from haloforge.config.deadline import parse_deadline
 from haloforge.core import paths
@@ -70,9 +69,7 @@ def improve(
 
         local_path = None if is_hub_name(source) else find_task_file(source, "project or tasks").resolve()
         has_project = local_path is not None and is_project(local_path)
-        overrides = dict(map(schema.parse_setting, set_ or []))
-        if model:
-            overrides["model.name"] = model
+        overrides = collect_settings({"model.name": model}, set_)
         default_folder = paths.home() / "improved" / name_source(str(local_path or source))
         folder = paths.resolve_output(output) if output else default_folder
 

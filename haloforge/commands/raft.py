@@ -68,7 +68,6 @@ Until = Annotated[str | None, typer.Option(metavar="HH:MM", help="finish by this
 Hours = Annotated[float | None, typer.Option(help="finish within this many hours")]
 
 # Flags that few people set. `--help` leaves them out, and docs/reference/cli.md has them.
-FormerTasks = Annotated[str | None, typer.Option("--prompts", hidden=True, help="another name of --tasks")]
 LrDecay = Annotated[
     float | None, typer.Option(hidden=True, help=f"factor on the learning rate per cycle ({DEFAULTS.raft.lr_decay})")
 ]
@@ -88,7 +87,7 @@ def train(
     config: Config = None,
     model: Model = None,
     checkpoint: Checkpoint = None,
-    tasks: Annotated[str | None, typer.Option(help="tasks: file, folder, pattern or hub id")] = None,
+    tasks: Prompts = None,
     verifier: Verifier = None,
     tools: Tools = None,
     environment: Environment = None,
@@ -112,7 +111,6 @@ def train(
     allow_weak: Annotated[bool, typer.Option("--allow-weak", help="run even without the full sandbox")] = False,
     quiet: Quiet = False,
     debug: Debug = False,
-    prompts: FormerTasks = None,
     lr_decay: LrDecay = None,
     no_cache: NoCache = False,
     drop_untrusted: DropUntrusted = False,
@@ -121,9 +119,6 @@ def train(
     ssh_key: MsvcKey = None,
 ) -> None:
     """Improve a model with RAFT and a verifier. Without arguments, this runs the built-in demo."""
-    if tasks is None:
-        tasks = prompts
-
     # None means "not given". A switch that is off must be None too, or it would override the config file.
     flag_values: dict[str, Any] = {
         "sft_checkpoint": checkpoint,

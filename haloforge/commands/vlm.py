@@ -17,8 +17,8 @@ from haloforge.progress.terminal import exit_on_error, show
 
 app = typer.Typer(no_args_is_help=True)
 
-VISION_VERIFIER_SETTING = "verifier.type=vision"
-"""Placed before the user's `--set` values, so that those can override it."""
+PRESETS = {"verifier.type": "vision"}
+"""The user's `--set` values override these."""
 
 Dataset = Annotated[
     str, typer.Option(help="a public set (`haloforge vlm datasets`), or your own file or folder with images")
@@ -68,7 +68,7 @@ def train(
         from haloforge.data.prepare import is_for_evaluation
         from haloforge.judge.tasks.sources import is_hub_name
 
-        settings = collect_settings(flag_values, [VISION_VERIFIER_SETTING, *(set_ or [])])
+        settings = PRESETS | collect_settings(flag_values, set_)
         requested = raft.resolve_config(config, settings, fresh).config
         if not requested.start_point:
             raise BadInput("name a model with --model, such as Qwen/Qwen2-VL-7B-Instruct")
@@ -123,9 +123,7 @@ def benchmark(
 
         if dataset in IMAGE_SETS:
             split = split or SETS[dataset].for_evaluation[0]
-        settings = benchmarks.resolve_settings(
-            config, [VISION_VERIFIER_SETTING, *(set_ or [])], {"generation.temperature": temperature}
-        )
+        settings = benchmarks.resolve_settings(config, set_, {"generation.temperature": temperature}, PRESETS)
 
         _look_for_model(model or settings.start_point, is_fetched=dataset in IMAGE_SETS and not input)
         tasks = load_image_tasks(dataset, split, input, limit)

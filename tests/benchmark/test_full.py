@@ -42,7 +42,7 @@ def test_each_step_is_a_command_with_the_users_settings_and_a_second_call_runs_t
     monkeypatch.setattr(job, "measure_model", measure)
     monkeypatch.setattr(raft, "run_job", train)
     monkeypatch.setattr(steps, "run_child", lambda line, **_: CliRunner().invoke(app, line[len(HALOFORGE) :]).exit_code)
-    words = ["benchmark", "full", "--model=m", f"--output={tmp_path}", "--set=seed=7", "--set=raft.num_cycles=9"]
+    words = ["benchmark", "full", "--model=m", f"--output={tmp_path}", "--set=seed=7"]
     for more in ([], ["--cycles=3"]):
         result = CliRunner().invoke(app, [*words, *more])
         assert result.exit_code == 0, result.output
@@ -57,7 +57,7 @@ def test_each_step_is_a_command_with_the_users_settings_and_a_second_call_runs_t
 @pytest.mark.xdist_group("runs")
 def test_a_model_is_measured_trained_and_measured_again(small_base, tmp_path):
     options = ("--config=run.yaml", "--prompts=prompts.jsonl", "--held-out=heldout.jsonl", "--cycles=1", "--samples=2")
-    words = ("benchmark", "full", "--model=base", *options, f"--output={tmp_path}", "--set=raft.num_cycles=9")
+    words = ("benchmark", "full", "--model=base", *options, f"--output={tmp_path}")
     shown = finish(command(small_base, *words, module="haloforge"))
     assert (len({*re.findall(r"Ray: shared by the steps; .*", shown)}), shown.count("is running already")) == (1, 2)
     assert nothing_left(small_base)

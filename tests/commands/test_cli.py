@@ -57,7 +57,7 @@ def test_an_unlisted_command_is_still_there(command):
 def test_the_help_of_raft_train_has_the_flags_that_people_set():
     printed = read_help("raft", "train")
     assert [text for text in ("--lora-rank", "--objective", "file.py:name") if text not in printed] == []
-    assert [flag for flag in ("--host", "--user", "--ssh-key", "--prompts") if flag in printed] == []
+    assert [flag for flag in ("--host", "--user", "--ssh-key") if flag in printed] == []
 
 
 @pytest.mark.parametrize(

@@ -145,8 +145,8 @@ def test_only_what_is_needed_is_fetched_and_fetched_once(data, tmp_path):
     rows = [{"task_id": number, **MBPP, "text": f"Write function {number}."} for number in range(4)]
     files = {f"full/train-{number}.parquet": as_file("x.parquet", *rows[2 * number :][:2]) for number in range(2)}
     with hub({"google-research-datasets/mbpp": files}) as server:
-        prepare = ("prepare", "--dataset", "mbpp", "--output", "out.jsonl", "--limit", 2)
-        assert "2 rows for sft train: out.jsonl" in data(*prepare, endpoint=server.url)
+        prepare = ("prepare", "--dataset", "mbpp", "--output", "out.jsonl")
+        assert "2 rows for sft train: out.jsonl" in data(*prepare, "--limit", 2, endpoint=server.url)
         assert server.fetched() == ["train-0.parquet"]
         data(*prepare, "--format", "prompts", "--limit", 3, endpoint=server.url)
         assert server.fetched() == ["train-0.parquet", "train-1.parquet"]

@@ -43,7 +43,7 @@ def test_the_page_of_commands_has_each_flag_that_help_prints():
 def test_the_page_of_commands_has_what_help_leaves_out():
     page = (FOLDER / "cli.md").read_text()
     assert [name for name in UNLISTED if f"## `haloforge {name}`" not in page] == []
-    assert [flag for flag in ("--host", "--user", "--ssh-key", "--prompts") if f"- `{flag}`: " not in page] == []
+    assert [flag for flag in ("--host", "--user", "--ssh-key") if f"- `{flag}`: " not in page] == []
 
 
 def test_the_page_of_settings_begins_with_a_dozen_core_keys():

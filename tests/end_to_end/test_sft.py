@@ -16,6 +16,7 @@ import pytest
 
 from haloforge.core.files import RowFile
 from haloforge.model.checkpoint import is_complete_adapter
+from tests.support.presets import add_presets
 from tests.support.tiny_models import build_model
 from tests.support.whole_runs import command, finish, lines, nothing_left, wait_until
 
@@ -39,7 +40,9 @@ def place(tmp_path_factory):
 
 def sft(place: Path, output: str, *more: str):
     settings = [f"--set={setting}" for setting in SETTINGS]
-    arguments = ["--model", "base", "--data", "data.jsonl", "--epochs", "12", "--output", output, *settings, *more]
+    arguments = add_presets(
+        {"--model": "base", "--epochs": 12}, ["--data=data.jsonl", "--output", output, *settings, *more]
+    )
     return command(place, *arguments, module="haloforge.sft")
 
 

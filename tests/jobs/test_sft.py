@@ -416,7 +416,7 @@ def test_a_dry_run_shows_the_first_prompt_among_several_kinds_of_conversation(pl
     ]
     (place / "mixed.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
 
-    assert sft(*GOOD, "--data", "mixed.jsonl", "--model", str(build_model(place / "tiny")), "--dry-run") == 0
+    assert sft(*GOOD[4:], "--data", "mixed.jsonl", "--model", str(build_model(place / "tiny")), "--dry-run") == 0
     _, shown = capsys.readouterr().out.split("the first prompt as the model gets it")
     assert "alpha" in shown
 

@@ -22,6 +22,7 @@ from haloforge.judge.verifiers.projects.stored import read_project
 from haloforge.judge.verifiers.projects.suites import SuitePool
 from haloforge.judge.verifiers.projects.suites.base import TimeLimit
 from tests.support.cli import app
+from tests.support.presets import add_presets
 from tests.support.small_project import write_files
 
 CALC = {
@@ -103,6 +104,7 @@ class Mined:
 
 def mine(project: Path, *flags: str, file: Path | None = None) -> Mined:
     file = file or project.parent / "mined" / "tasks.jsonl"
-    result = CliRunner().invoke(app, ["data", "mine", str(project), "--output", str(file), "--max-workers=1", *flags])
+    options = add_presets({"--output": file, "--max-workers": 1}, flags)
+    result = CliRunner().invoke(app, ["data", "mine", str(project), *options])
     assert isinstance(result.exception, SystemExit | None), result.exception
     return Mined(result.exit_code, " ".join(result.output.split()), file)

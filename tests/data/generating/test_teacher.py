@@ -13,6 +13,7 @@ from haloforge.data.generating.teacher import format_as_answer
 from haloforge.trainer.sft_rows import read_sft_rows
 from tests.support.chat_service import make_completion
 from tests.support.cli import app
+from tests.support.presets import add_presets
 from tests.support.tiny_models import build_model
 
 TASKS = {
@@ -32,8 +33,8 @@ def write(file, *ids, **more):
 
 
 def answer(service, file, *options):
-    words = ["data", "answer", str(file), "--backend=openai", "--model=m", f"--url={service.url}", "--at-once=1"]
-    return CliRunner().invoke(app, [*words, "--quiet", *options])
+    presets = {"--backend": "openai", "--model": "m", "--url": service.url, "--at-once": 1}
+    return CliRunner().invoke(app, ["data", "answer", str(file), "--quiet", *add_presets(presets, options)])
 
 
 def questions(service):

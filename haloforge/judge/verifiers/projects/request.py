@@ -79,5 +79,7 @@ def parse_variables(arguments: Iterable[str]) -> dict[str, str]:
         has_value = bool(equals_sign) or name in os.environ
         if not name.isidentifier() or not has_value:
             raise BadInput(f"--env is {argument!r}; expected NAME=VALUE, or the name of a variable that is set")
+        if name in variables:
+            raise BadInput(f"--env gives {name} twice; give it once")
         variables[name] = value if equals_sign else os.environ[name]
     return variables

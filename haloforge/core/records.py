@@ -351,6 +351,8 @@ class Task:
     """The calls and results that lead to `reference`, if that ends an episode."""
     other_references: tuple[str, ...] = ()
     """Further correct programs, as code blocks. A limit that follows from `reference` is raised so that they pass."""
+    tests_output: str | None = None
+    """What the test code must print, together with the answer. None: its output does not count."""
 
     def __post_init__(self) -> None:
         _mend(self, "text", "tests")

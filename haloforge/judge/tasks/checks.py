@@ -15,6 +15,7 @@ from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.tasks import fields
 from haloforge.judge.tasks.files import Row, shorten
 from haloforge.judge.tasks.further_tests import add_further_tests
+from haloforge.judge.tasks.stated_output import find_stated_output
 from haloforge.judge.tasks.unread_tests import find_unfilled_field, refuse_unread_tests
 
 INPUT_NAMES = ("input", "stdin")
@@ -50,12 +51,44 @@ def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
         return {"tests_kind": kind}
     tests = add_further_tests(row, read, tests, kind)
     if kind == "files":
-        return {"tests_kind": kind, **_parse_project(row)}
+        return {"tests_kind": kind, **_parse_project(row), "tests_output": _parse_tests_output(row, "")}
     if kind == "stdio":
         if not isinstance(tests, list):
             raise BadInput(f"tests is {shorten(tests)}; expected a list of cases")
-        return {"tests_kind": kind, "cases": tuple(parse_case(case, index) for index, case in enumerate(tests, 1))}
-    return {"tests_kind": kind, "tests": _parse_test_code(row, tests, kind), **_parse_included_files(row)}
+        return {"tests_kind": kind, "cases": _parse_cases(row, tests)}
+
+    test_code = _parse_test_code(row, tests, kind)
+    tests_output = _parse_tests_output(row, test_code)
+    return {"tests_kind": kind, "tests": test_code, "tests_output": tests_output, **_parse_included_files(row)}
+
+
+def _parse_cases(row: Row, tests: list[Any]) -> tuple[Case, ...]:
+    """Read the cases of `tests`, and one more if the row itself states an output that none of them has."""
+    cases = tuple(parse_case(case, index) for index, case in enumerate(tests, 1))
+    output = find_stated_output(row)
+    outputs = [case.expected_stdout for case in cases]
+    if output is None or output.split() in [text.split() for text in (*outputs, "\n".join(outputs))]:
+        return cases
+
+    own_case = parse_case({name: row.get(name) for name in INPUT_NAMES} | {"output": output}, len(cases) + 1)
+    if not own_case.stdin and any(case.stdin for case in cases):
+        raise BadInput(
+            f"the row expects the output {shorten(output)}, but has no input for it; move it into a case of "
+            '"tests", or remove it'
+        )
+    return (*cases, own_case)
+
+
+def _parse_tests_output(row: Row, test_code: str) -> str | None:
+    """Return what the test code must print, or None. Raises BadInput."""
+    output = find_stated_output(row, test_code)
+    input_name = next((name for name in INPUT_NAMES if row.get(name)), "")
+    if output is not None and input_name:
+        raise BadInput(
+            f"the row has test code, and also {input_name} and an expected output, but test code gets no input; "
+            f'remove {input_name}, or write "tests" as a list of cases'
+        )
+    return output
 
 
 def _parse_included_files(row: Row) -> dict[str, Any]:
@@ -91,7 +124,10 @@ def _parse_test_code(row: Row, tests: Any, kind: str) -> str:
             "nothing. Write the examples as asserts"
         )
 
-    fits_kind = _MATCHES_KIND[kind](tests) or (kind == "append_main" and _has_test_code(row, tests))
+    is_judged_by_output = kind == "python" and find_stated_output(row, tests) is not None
+    fits_kind = (
+        _MATCHES_KIND[kind](tests) or is_judged_by_output or (kind == "append_main" and _has_test_code(row, tests))
+    )
     if not fits_kind:
         raise BadInput(f"tests is {shorten(tests)}; tests_kind {kind} needs {_KIND_DESCRIPTIONS[kind]}")
     return tests
@@ -166,7 +202,9 @@ def _detect_tests_kind(row: Row, tests: Any, read_fields: tuple[str, ...]) -> st
         for kind in _DETECTION_ORDER:
             if _MATCHES_KIND[kind](tests):
                 return kind
-        if parse_language(fields.read_text_field(row, "language") or "") == "python":
+        language = parse_language(fields.read_text_field(row, "language") or "")
+        only_prints = find_stated_output(row, tests) is not None and not explain_syntax_error(tests)
+        if language == "python" or (only_prints and not language):
             return "python"
         if framework := _FOREIGN_FRAMEWORK.search(tests):
             raise BadInput(

@@ -356,15 +356,15 @@ def _parse_plain_row(row: Row, folder: Path) -> Task:
     if empty_field:
         task = replace(task, origin=replace(task.origin, empty_field=empty_field))
     _check_settings(task)
-    return task if task.id else replace(task, id=compute_content_digest(task))
+    return task if task.id else replace(task, id=compute_content_digest(replace(task, tests_output=None)))
 
 
 def _check_settings(task: Task) -> None:
     """Raise BadInput if the comparison rule does not fit the expected outputs, or the compiler flags do not parse."""
     if not task.checker:  # a checker replaces the comparison rule, and may have flags of its own
         rule = compare.find_rule(task)
-        for case in task.cases:
-            if reason := compare.explain_unusable(case.expected_stdout, rule):
+        for expected in filter(None, (*(case.expected_stdout for case in task.cases), task.tests_output)):
+            if reason := compare.explain_unusable(expected, rule):
                 raise BadInput(f"compare is {task.compare!r}, and a test's {reason}")
 
     try:

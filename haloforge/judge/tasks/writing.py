@@ -15,6 +15,7 @@ from haloforge.judge.tasks import checks, image_files, places
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.line_repairs import format_repair_fields
 from haloforge.judge.tasks.messages import format_messages
+from haloforge.judge.tasks.stated_output import find_stated_output
 
 OWN_FIELDS = (
     "prompt", "text", "id", "task_id", "language", *checks.CHECK_FIELDS, "time_limit_s", "memory_mb", "cflags",
@@ -36,6 +37,8 @@ def format_prompt_row(task: Task) -> Row:
         row["tests"] = [{"input": case.stdin, "output": case.expected_stdout} for case in task.cases]
     elif task.tests and not task.database:
         row["tests"] = task.tests
+    if task.tests_output is not None and find_stated_output(task.metadata, task.tests) is None:
+        row["expected_output"] = task.tests_output
     if task.tests_kind not in ("stdio", "compile_only"):  # these two are inferred when reading
         row["tests_kind"] = task.tests_kind
     if task.files:

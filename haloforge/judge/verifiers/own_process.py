@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 import haloforge
+from haloforge.core import leash
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.records import Answer, VerifyResult
 from haloforge.judge.verifiers import custom
@@ -162,6 +163,7 @@ class ChildProcess:
                 stdout=2,  # standard output may be for verdicts
                 pass_fds=[childs_end.fileno()],
                 start_new_session=True,
+                env={**os.environ, leash.hold_children(): "1"},  # for descendants that leave the session
             )
 
     def call(self, message: object, timeout_s: float) -> Any:

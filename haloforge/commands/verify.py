@@ -10,10 +10,9 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
-from typer.core import TyperCommand
 
-from haloforge import config as schema
-from haloforge.commands.options import AsJson, Debug
+from haloforge.commands.options import AsJson, Debug, collect_settings
+from haloforge.commands.repeated_options import StrictCommand
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
 from haloforge.core.ownership import has_content, is_json_with, require_own_file
@@ -34,7 +33,7 @@ NOTHING_CHECKED = (
 )
 
 
-class BareClusterOption(TyperCommand):
+class BareClusterOption(StrictCommand):
     """Allows `--cluster` without a value, meaning the local cluster. Typer has no options with optional values."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
@@ -94,11 +93,8 @@ def verify(
     from haloforge.commands.verify_job import TypedChecks, is_single_answer, prepare_job
 
     with exit_on_error(debug, quiet):
-        settings = dict(schema.parse_setting(text, "--args", "cpu_s=2") for text in args or [])
-        if max_workers:
-            settings["max_workers"] = max_workers
-        if allow_weak:
-            settings["allow_weak"] = True
+        flag_values = {"max_workers": max_workers, "allow_weak": allow_weak or None}
+        settings = collect_settings(flag_values, args, "--args", "cpu_s=2")
 
         checks = TypedChecks(stdin or (), expect or (), tests)
         job = prepare_job(

@@ -24,6 +24,7 @@ from _signal import SIG_DFL, SIG_IGN, SIGINT, SIGKILL, SIGPIPE, SIGXCPU, SIGXFSZ
 
 from haloforge.judge.sandbox import calls, confine, kernel, roots, scratch
 from haloforge.judge.sandbox import protocol as p
+from haloforge.judge.sandbox.stopwatch import UNMETERED_FACTOR, Stopwatch, read_page
 
 TYPE_CHECKING = False  # importing typing would make every clone larger
 if TYPE_CHECKING:
@@ -32,11 +33,10 @@ if TYPE_CHECKING:
     Command = list[bytes] | str
     """A command line, or the "module:function" of a call."""
 
-TICK_S = 1.0 / os.sysconf("SC_CLK_TCK")
-PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 SIGSYS = 31
 _IGNORED_SIGNALS = (SIGINT, SIGPIPE, SIGXCPU, SIGXFSZ)
 _BUFFER_BYTES = 1 << 18
+_MAX_PAUSE_S = 0.02
 _O_CREATE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
 
 
@@ -220,7 +220,7 @@ class Init:
             self.cannot_run(command, e)
             return p.REPORT_FORMAT.pack(127, 0, 0.0, 0, time.monotonic() - start, 0, True)
 
-        ending, peak_bytes, watched_cpu_s = self.watch(pid, start, cpu_before, limits)
+        ending, peak_bytes, watched_cpu_s = self.watch(pid, cpu_before, limits)
         if ending:
             try:  # noqa: SIM105 (contextlib costs a millisecond)
                 os.kill(pid, SIGKILL)
@@ -257,9 +257,7 @@ class Init:
         except OSError:  # the run has made its folder unreadable
             return True
 
-    def watch(
-        self, pid: int, start: float, cpu_before: float, limits: tuple[float, float, int, int]
-    ) -> tuple[int, int, float]:
+    def watch(self, pid: int, cpu_before: float, limits: tuple[float, float, int, int]) -> tuple[int, int, float]:
         """Wait until `pid` ends or its process tree exceeds a limit.
 
         Returns:
@@ -274,9 +272,7 @@ class Init:
 
         cores = os.cpu_count() or 1
         ending = peak = 0
-        ticks_by_pid: dict[int, int] = {}
-        idle_s = last_cpu = 0.0
-        last_poll = start
+        stopwatch = Stopwatch(_MAX_PAUSE_S)
         pause_s = 0.01
 
         while not ending:
@@ -288,21 +284,16 @@ class Init:
                 break
 
             pids = self.list_sample_pids()
-            live_cpu, rss, is_busy = measure_processes(pids, ticks_by_pid)
-            cpu = max(live_cpu + count_reaped_cpu_s() - cpu_before, sum(ticks_by_pid.values()) * TICK_S)
-            now = time.monotonic()
-            if not is_busy and cpu <= last_cpu:
-                idle_s += now - last_poll
-            last_cpu = cpu
-            last_poll = now
+            stopwatch.look(pids, count_reaped_cpu_s() - cpu_before)
+            rss = stopwatch.resident_bytes
             # The sum counts pages that processes share several times, so measure exactly before killing.
             if rss > memory_limit and len(pids) > 1:
                 rss = count_proportional_bytes(pids) or rss
             peak = max(peak, rss)
 
-            if cpu >= cpu_limit:
+            if stopwatch.cpu_s >= cpu_limit:
                 ending = p.BY_CPU
-            elif idle_s >= wall_limit or now - start >= p.BUSY_FACTOR * wall_limit:
+            elif stopwatch.idle_s >= wall_limit or stopwatch.unmetered_s >= UNMETERED_FACTOR * wall_limit:
                 ending = p.BY_WALL
             elif rss > memory_limit:
                 ending = p.BY_MEMORY
@@ -310,9 +301,10 @@ class Init:
                 ending = p.BY_VIOLATION
 
             # Poll before the tree can use up its remaining time, and at least every 20 ms to check memory.
-            pause_s = min(0.02, max(0.002, (cpu_limit - cpu) / cores), max(0.002, wall_limit - idle_s))
+            left_s = min((cpu_limit - stopwatch.cpu_s) / cores, wall_limit - stopwatch.idle_s)
+            pause_s = min(_MAX_PAUSE_S, max(0.002, left_s))
         os.close(pidfd)
-        return max(0, ending), peak, last_cpu
+        return max(0, ending), peak, stopwatch.cpu_s
 
     def over_disk(self, pids: list[int]) -> bool:
         for folder in (self.template.work, self.template.tmp):
@@ -376,57 +368,12 @@ def write_file(name: bytes, size: int, source: int, buffer: bytearray) -> None:
         os.close(fd)
 
 
-def measure_processes(pids: list[int], seen: dict[int, int]) -> tuple[float, int, bool]:
-    """Return (CPU seconds, resident bytes, whether any runs or waits for a CPU or disk) for live processes.
-
-    CPU time includes that of reaped children. `seen` is updated with pid → the process's own CPU ticks, because the
-    time of a process that nobody waits for is not added to any parent's.
-    """
-    ticks = pages = 0
-    busy = False
-    for pid in pids:
-        try:
-            # From /proc/PID/stat: 0 state, 11-12 own CPU ticks, 13-14 children's, 17 threads, 21 resident pages.
-            fields = _read_stat(f"/proc/{pid}")
-            own_ticks = int(fields[11]) + int(fields[12])
-        except (OSError, IndexError):  # it ended while we looked
-            continue
-        seen[pid] = own_ticks
-        ticks += own_ticks + int(fields[13]) + int(fields[14])
-        pages += int(fields[21])
-        if not busy:
-            has_threads = int(fields[17]) > 1
-            busy = fields[0] in b"RD" or (has_threads and _has_busy_thread(pid))
-    return ticks * TICK_S, pages * PAGE_BYTES, busy
-
-
-def _has_busy_thread(pid: int) -> bool:
-    """Check all threads: a process's state is that of its first thread, which in a JVM sleeps while others work."""
-    try:
-        threads = os.listdir(f"/proc/{pid}/task")
-        return any(_read_stat(f"/proc/{pid}/task/{thread}")[0] in b"RD" for thread in threads)
-    except (OSError, IndexError):  # one ended while we looked
-        return False
-
-
-def _read_stat(folder: str) -> list[bytes]:
-    return _read_page(f"{folder}/stat").rpartition(b") ")[2].split()
-
-
-def _read_page(path: str) -> bytes:
-    fd = os.open(path, os.O_RDONLY)
-    try:
-        return os.read(fd, 4096)
-    finally:
-        os.close(fd)
-
-
 def count_proportional_bytes(pids: list[int]) -> int:
     """Return the resident bytes with shared pages counted once; unreadable processes count as 0."""
     total = 0
     for pid in pids:
         try:
-            text = _read_page(f"/proc/{pid}/smaps_rollup")
+            text = read_page(f"/proc/{pid}/smaps_rollup")
         except OSError:
             continue
         for line in text.splitlines():

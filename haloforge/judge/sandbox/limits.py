@@ -27,8 +27,8 @@ class Limits:
     cpu_s: float = 10.0
     """CPU seconds, user and system, summed over the process tree."""
     wall_s: float = 30.0
-    """Wall-clock seconds that a run may be idle, with all its processes asleep. A run that is busy, or waiting for a
-    CPU, may take five times as long."""
+    """Wall-clock seconds that a run may be idle, with all its processes asleep. Waiting for a CPU is not idling
+    (see stopwatch.py)."""
     memory_bytes: int = 512 * MIB
     """Resident memory of the process tree; address space per process is capped at twice this plus 64 MiB."""
     reserved_bytes: int = 0

@@ -29,8 +29,6 @@ BY_OUTPUT = 4
 BY_VIOLATION = 5
 BY_US = 6
 """Not in ENDINGS: the sandbox itself failed, for example because it could not fork. The reason is in stderr."""
-BUSY_FACTOR = 5
-"""A run that is busy or waits for a CPU is not idle; it is ended after this multiple of the wall limit."""
 
 # Messages between a zygote and its owner.
 UP = b"up"  # the zygote is ready

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
 import socket
 import time
 from collections.abc import Mapping, Sequence
@@ -21,10 +20,12 @@ from haloforge.judge.sandbox import kernel, protocol, zygotes
 from haloforge.judge.sandbox.calls import SCRIPT
 from haloforge.judge.sandbox.flavours import Flavour
 from haloforge.judge.sandbox.limits import VIOLATION, WALL_LIMIT, Limits, Outcome, Surroundings, list_rlimits
-from haloforge.judge.sandbox.protocol import BUSY_FACTOR, BY_US, ENDINGS, NS, REPORT_FORMAT, UP, pack_message
+from haloforge.judge.sandbox.protocol import BY_US, ENDINGS, NS, REPORT_FORMAT, UP, pack_message
+from haloforge.judge.sandbox.stopwatch import UNMETERED_FACTOR
+from haloforge.judge.sandbox.waiting import MAX_SLOWDOWN, raise_if_crowded, wait_for_reply
 
-GRACE_S = 10.0
-"""Extra seconds to wait for a run's report after its limit, for busy machines."""
+GRACE_S = 30.0
+"""Extra seconds to wait for process 1, which needs a CPU too."""
 BYTES_PER_INODE = 8192
 MIN_INODES = 4096
 _STREAMS = (("stdin", os.O_RDONLY), ("stdout", os.O_WRONLY), ("stderr", os.O_WRONLY))
@@ -104,7 +105,7 @@ class Sandbox:
         all later runs end with `violation`. If `argv[0]` cannot be started, the exit code is 127, and stderr says why.
 
         Raises:
-            SandboxFault: the machine failed: it is out of disk, memory or processes, or the zygote was killed.
+            SandboxFault: the machine failed: it is out of disk, memory, processes or CPUs, or the zygote was killed.
         """
         self._begin([os.fsencode(word) for word in argv], stdin, b"", limits, None)
         return self.finish()
@@ -190,11 +191,12 @@ class Sandbox:
             return self._lost(VIOLATION, 0.0)
 
         try:
-            deadline = start + BUSY_FACTOR * limits.wall_s + GRACE_S
-            self._control.settimeout(max(0.1, deadline - time.monotonic()))
+            self._control.settimeout(_compute_longest_wait_s(limits))
             report = _receive(self._control, REPORT_FORMAT.size)
         except TimeoutError:
-            return self._lost(WALL_LIMIT, time.monotonic() - start)
+            outcome = self._lost(WALL_LIMIT, time.monotonic() - start)
+            raise_if_crowded(outcome.wall_s)
+            return outcome
         except OSError:
             report = b""
         if len(report) < REPORT_FORMAT.size:
@@ -229,15 +231,16 @@ class Sandbox:
         """Send a message to the started command and return its reply. Both have a four-byte big-endian length prefix.
 
         Raises:
-            SandboxFault: no answer of at most `most` bytes within `wall_s` seconds, or the command has ended.
+            SandboxFault: no answer of at most `most` bytes within `wall_s` seconds (see `wait_for_reply`), or the
+                command has ended.
         """
         assert self._channel is not None, "ask() without start()"
         assert self._control is not None
         try:
-            self._channel.settimeout(wall_s)
+            self._channel.settimeout(wall_s + GRACE_S)
             self._channel.sendall(len(message).to_bytes(4, "big") + message)
-            ready, _, _ = select.select([self._channel, self._control], [], [], wall_s)
-            if self._channel not in ready:
+            ready = self.wait_for_reply([self._channel.fileno(), self._control.fileno()], wall_s)
+            if self._channel.fileno() not in ready:
                 raise SandboxFault(
                     "a command in the sandbox has ended" if ready else f"a command did not answer within {wall_s:g} s"
                 )
@@ -248,6 +251,14 @@ class Sandbox:
         if not length or len(answer) < length:
             raise SandboxFault("a command in the sandbox ended in the middle of an answer, or answered too much")
         return answer
+
+    def wait_for_reply(self, fds: Sequence[int], limit_s: float) -> list[int]:
+        """Return the readable ones of `fds`, or none once this sandbox has computed or slept for `limit_s`.
+
+        Raises:
+            SandboxFault: the machine is too crowded for that.
+        """
+        return wait_for_reply(fds, self._pid, limit_s)
 
     @property
     def lives(self) -> bool:
@@ -330,7 +341,7 @@ class Sandbox:
         assert self._control is not None
         rlimits = self._limit(limits)
         watched_limits = (limits.cpu_s, limits.wall_s, limits.memory_bytes, limits.output_bytes)
-        self._control.settimeout(BUSY_FACTOR * limits.wall_s + GRACE_S)
+        self._control.settimeout(_compute_longest_wait_s(limits))
         message = pack_message((command, watched_limits, rlimits))
         if channel is not None:
             message = message[socket.send_fds(self._control, [message], [channel.fileno()]) :]
@@ -377,6 +388,11 @@ def _after_fork() -> None:
 
 
 os.register_at_fork(after_in_child=_after_fork)
+
+
+def _compute_longest_wait_s(limits: Limits) -> float:
+    """Return how long to wait for a run's report. Process 1 ends every run sooner that gets its share of a CPU."""
+    return MAX_SLOWDOWN * limits.cpu_s + UNMETERED_FACTOR * limits.wall_s + GRACE_S
 
 
 def _count_user_tasks() -> int:

@@ -28,9 +28,10 @@ from haloforge.judge.sandbox.copies import find_closed_folder, make_readable_cop
 from haloforge.judge.sandbox.flavours import Flavour
 from haloforge.judge.sandbox.limits import Surroundings
 from haloforge.judge.sandbox.protocol import ENDED, KILL, NS, UP
+from haloforge.judge.sandbox.waiting import wait_for_reply
 
 START_TIMEOUT_S = 60.0
-"""A zygote starts in about 50 ms and a sandbox in 3 ms, so reaching this limit means that the machine is in trouble."""
+"""A zygote starts in about 50 ms and a sandbox in 3 ms, but a flavour's modules may take seconds to import."""
 END_TIMEOUT_S = 10.0
 _ENVIRONMENT = {"LANG": "C.UTF-8"}
 # Stubs the parent packages, so that the zygote imports only the sandbox's own modules from haloforge.
@@ -142,7 +143,6 @@ class Zygote:
             zygote_end.close()
 
         try:
-            owner_end.settimeout(START_TIMEOUT_S)
             all_mounts = (prefix, *mounts)
             preload = None
             if flavour:
@@ -155,13 +155,16 @@ class Zygote:
                         (os.getpid(), level, self.folder, all_mounts, preload, settings.hidden, settings.localhost)
                     )
                 )
-            answer = self.receive()
+            answer = self.receive(START_TIMEOUT_S)
             if answer != UP:
-                self.end()
+                self.end()  # so that its stderr is complete
                 reason = answer.decode(errors="replace") or _tail(stderr_fd)
                 if reason.startswith("import "):
                     raise MissingTool(f"the sandbox cannot load a Python module: {reason}")
                 raise SandboxFault(f"no sandbox of level {level} here: {reason}")
+        except BaseException:
+            self.end()
+            raise
         finally:
             os.close(stderr_fd)
 
@@ -172,7 +175,7 @@ class Zygote:
             socket.send_fds(self._socket, [marshal.dumps((self.user_id, disk_bytes, inodes))], fds)
         except OSError as e:
             raise SandboxFault(f"the sandbox's parent process (zygote) has ended: {e}") from e
-        answer = self.receive()
+        answer = self.receive(START_TIMEOUT_S)
         if not answer.isdigit():
             raise SandboxFault(
                 f"cannot start a sandbox: {answer.decode(errors='replace') or 'its parent process (zygote) has ended'}"
@@ -182,7 +185,7 @@ class Zygote:
     def limit(self, rlimits: list[tuple[int, int]]) -> None:
         """Set the limits of the sandbox's next runs. Raises OSError if it has ended, SandboxFault on other failures."""
         self._socket.send(marshal.dumps(rlimits))
-        answer = self.receive()
+        answer = self.receive(START_TIMEOUT_S)
         if answer == ENDED:
             self._sandbox_has_ended = True
             raise ProcessLookupError
@@ -191,20 +194,23 @@ class Zygote:
 
     def sandbox_ended(self, kill: bool = False) -> bool:
         """Wait for the sandbox to end, killing it if `kill`. Return False if the zygote is gone or does not answer."""
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError, SandboxFault):
             if self._sandbox_has_ended:
                 return True
             if kill:
                 self._socket.send(KILL)
-            self._socket.settimeout(END_TIMEOUT_S)
-            return self.receive() == ENDED
+            return self.receive(END_TIMEOUT_S) == ENDED
         return False
 
     def answered(self) -> bool:
         """Return whether the zygote's socket is readable, which means that it or its sandbox has ended."""
         return bool(self._poller.poll(0))
 
-    def receive(self) -> bytes:
+    def receive(self, limit_s: float) -> bytes:
+        """Return the zygote's next message, or b"" if it has ended. Raises SandboxFault if it takes too long."""
+        if not wait_for_reply([self._socket.fileno()], self.process.pid, limit_s):
+            raise SandboxFault(f"the sandbox's parent process (zygote) did not answer within {limit_s:g} s")
+
         try:
             return self._socket.recv(4096)
         except OSError:

@@ -16,7 +16,7 @@ def compute_wall_limit_s(cpu_limit_s: float) -> float:
 
 
 def retry_if_idle(attempt: Callable[[], Outcome]) -> Outcome:
-    """Run `attempt`, and retry once if it hits the wall limit: the machine may have been busy."""
+    """Run `attempt`, and retry once if it hits the wall limit: the machine may have stalled, on a disk for example."""
     outcome = attempt()
     return attempt() if outcome.ended_by == sandbox.WALL_LIMIT else outcome
 

@@ -7,7 +7,8 @@ import time
 
 import pytest
 
-from haloforge.judge.sandbox.init import count_proportional_bytes, measure_processes
+from haloforge.judge.sandbox.init import count_proportional_bytes
+from haloforge.judge.sandbox.stopwatch import measure_processes
 
 
 @pytest.mark.parametrize(("step", "is_busy"), [("pass", True), ("time.sleep(60)", False)])
@@ -17,9 +18,9 @@ def test_a_process_is_busy_if_any_of_its_threads_is(step, is_busy):
     with subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE) as child:
         child.stdout.readline()
         time.sleep(0.5)
-        _, _, busy = measure_processes([child.pid], {})
+        _, _, states = measure_processes([child.pid], {})
         child.kill()
-    assert busy == is_busy
+    assert (b"R" in states) == is_busy
 
 
 def test_a_process_that_ends_while_its_memory_is_read_leaves_no_descriptor(monkeypatch):

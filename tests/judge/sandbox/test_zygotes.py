@@ -132,7 +132,7 @@ def test_an_error_of_ours_inside_is_a_fault_and_the_box_goes_on(monkeypatch):
         with monkeypatch.context() as m:
             m.setattr(box, "_limit", lambda limits: [])
             with pytest.raises(SandboxFault, match="could not be started"):
-                box.run(["/bin/true"], b"", Limits(cpu_s="a while"))  # type: ignore[arg-type]
+                box.run(["/bin/true"], b"", Limits(memory_bytes="a lot"))  # type: ignore[arg-type]
         assert box.run(["/bin/true"]).ok
 
 

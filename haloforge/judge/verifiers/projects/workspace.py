@@ -12,8 +12,9 @@ from typing import Any
 from haloforge.core.errors import SandboxFault
 from haloforge.judge import sandbox
 from haloforge.judge.sandbox.protocol import pack_message
+from haloforge.judge.sandbox.waiting import MAX_SLOWDOWN
 from haloforge.judge.verifiers.projects import workspace_server
-from haloforge.judge.verifiers.projects.workspace_server import BUSY_FACTOR, Files, Reply
+from haloforge.judge.verifiers.projects.workspace_server import Files, Reply
 
 PROJECT = "project.copy"
 """The project's folder within the sandbox's. The dot in its name keeps Python from importing it as a package."""
@@ -34,6 +35,7 @@ _LIMITS = sandbox.Limits(
 """The lifetime limits of the whole sandbox. The workspace server limits the time and memory of each job."""
 _MAX_REPLY_BYTES = 1 << 30
 _GRACE_S = 30.0
+"""Seconds for the workspace server's own work in a call."""
 
 
 class WorkspaceLost(SandboxFault):
@@ -56,6 +58,7 @@ class Workspace:
         self._is_waiting = False
         """Whether the workspace server waits for a request."""
         self._channel, server_end = socket.socketpair()
+        self._channel.settimeout(MAX_SLOWDOWN * _GRACE_S)
         self._sandbox = sandbox.box(
             {},
             _LIMITS,
@@ -79,11 +82,18 @@ class Workspace:
             raise
 
     def call(self, method: str, *arguments: Any, limit_s: float = 0.0) -> Reply:
-        """Call a method of `WorkspaceServer` whose time limit is `limit_s`. Raises WorkspaceLost."""
+        """Call a method of `WorkspaceServer` whose time limit is `limit_s`.
+
+        Raises:
+            WorkspaceLost: the job may be the cause.
+            SandboxFault: the machine is overloaded.
+        """
         self._is_waiting = False
         try:
-            self._channel.settimeout(BUSY_FACTOR * limit_s + _GRACE_S)
             self._channel.sendall(pack_message((method, *arguments)))
+            # The server enforces `limit_s`. This limit is for a server that a job has stopped.
+            if not self._sandbox.wait_for_reply([self._channel.fileno()], 2 * limit_s + _GRACE_S):
+                raise TimeoutError("timed out")
             length = int.from_bytes(self._receive(8), "big")
             if length > _MAX_REPLY_BYTES:
                 raise ValueError(f"a reply of {length} bytes")

@@ -22,8 +22,8 @@ import time
 from typing import Any
 
 from haloforge.judge.sandbox import kernel, protocol
-from haloforge.judge.sandbox.init import measure_processes
 from haloforge.judge.sandbox.scratch import list_descendants
+from haloforge.judge.sandbox.stopwatch import Stopwatch, measure_processes
 from haloforge.judge.verifiers.projects.tree import Tree, write_file
 
 HOME = "{home}"
@@ -37,8 +37,8 @@ OUTPUT = ".output"
 MAX_OUTPUT_BYTES = 8 << 20
 MAX_EVENT_BYTES = 256 << 20
 POLL_INTERVAL_S = 0.02
-BUSY_FACTOR = 20
-"""Waiting for a busy CPU is not charged to a job, but it is killed after this multiple of its limit in wall time."""
+_TEST_SERVER_REPLY_S = 200.0
+"""Wall-clock seconds for the test server to fork, or to reap a fork. Either takes milliseconds of CPU time."""
 TIMEOUT = "timeout"
 MEMORY = "memory"
 
@@ -140,12 +140,12 @@ class WorkspaceServer:
         """
         self.write({**files, JOB: (0o644, job)})
         os.write(self._control, b"s" if in_server else b"f")  # s: in the server, f: in a fork
-        pid = int(self._hear(10 * BUSY_FACTOR))
+        pid = int(self._hear(_TEST_SERVER_REPLY_S))
 
         ending, cpu_s = self._watch(self._status, pid, limit_s, total_s)
         if ending:
             os.kill(pid, signal.SIGKILL)
-        status, _, reported_cpu_s = self._hear(10).partition(" ")
+        status, _, reported_cpu_s = self._hear(_TEST_SERVER_REPLY_S).partition(" ")
         reply = {"status": int(status), "ending": ending, "cpu_s": max(cpu_s, float(reported_cpu_s))}
 
         if not in_server:
@@ -163,7 +163,7 @@ class WorkspaceServer:
         before_s = measure_processes([*self._list_other_pids()], {})[0]
 
         os.write(self._control, b"s")
-        ending, cpu_s = self._watch(self._status, pid, limit_s, limit_s, or_end=pidfd, cpu_s=before_s)
+        ending, cpu_s = self._watch(self._status, pid, limit_s, limit_s, or_end=pidfd, cpu_before_s=before_s)
         os.close(pidfd)
 
         if not (is_ready := bool(self._hear(0))):
@@ -173,7 +173,7 @@ class WorkspaceServer:
             os.close(self._status)
 
         texts = [self._take(self._expand(name)) for name in read]
-        return {"ready": is_ready, "ending": ending, "output": "", "texts": texts, "cpu_s": cpu_s - before_s}
+        return {"ready": is_ready, "ending": ending, "output": "", "texts": texts, "cpu_s": cpu_s}
 
     def _expand(self, text: str) -> str:
         return text.replace(HOME, self._home)
@@ -193,9 +193,9 @@ class WorkspaceServer:
             )
 
     def _watch(
-        self, done: int, pid: int, limit_s: float, total_s: float, or_end: int = -1, cpu_s: float = 0.0
+        self, done: int, pid: int, limit_s: float, total_s: float, or_end: int = -1, cpu_before_s: float = 0.0
     ) -> tuple[str, float]:
-        """Wait until the job ends or exceeds a limit. Return TIMEOUT, MEMORY or "", and its CPU seconds so far.
+        """Wait until the job ends or exceeds a limit. Return TIMEOUT, MEMORY or "", and its CPU seconds.
 
         Time is charged while the job computes or sleeps, but not while it waits for a CPU.
 
@@ -203,32 +203,27 @@ class WorkspaceServer:
             done, or_end: file descriptors. The job has ended when either is readable.
             limit_s: the time limit since the last event was written.
             total_s: the time limit of the whole job.
-            cpu_s: CPU time that the processes used before the job, which is not charged.
+            cpu_before_s: CPU time that the processes used before the job, which is not charged.
         """
-        cpu_by_pid: dict[int, int] = {}
+        stopwatch = Stopwatch(POLL_INTERVAL_S, cpu_before_s)
         end_fds = [fd for fd in (done, or_end) if fd >= 0]
-        charged_s = last_event_s = 0.0
+        last_event_s = 0.0
         events_size = 0
-        last_poll = start_time = time.monotonic()
 
         while not select.select(end_fds, [], [], POLL_INTERVAL_S)[0]:
-            now_cpu_s, rss, is_busy = measure_processes([*(self._list_other_pids() - self._server | {pid})], cpu_by_pid)
-            now = time.monotonic()
-            charged_s += max(0.0, now_cpu_s - cpu_s) if is_busy else now - last_poll
-            cpu_s = max(cpu_s, now_cpu_s)
-            last_poll = now
+            stopwatch.look([*(self._list_other_pids() - self._server | {pid})])
 
             # A new event restarts `limit_s`.
             with contextlib.suppress(OSError):
                 if events_size < (size := os.stat(EVENTS).st_size):
                     events_size = size
-                    last_event_s = charged_s
+                    last_event_s = stopwatch.used_s
 
-            if rss > self._memory_bytes:
-                return MEMORY, cpu_s
-            if charged_s > min(last_event_s + limit_s, total_s) or now - start_time > BUSY_FACTOR * total_s:
-                return TIMEOUT, cpu_s
-        return "", cpu_s
+            if stopwatch.resident_bytes > self._memory_bytes:
+                return MEMORY, stopwatch.cpu_s
+            if stopwatch.used_s > min(last_event_s + limit_s, total_s):
+                return TIMEOUT, stopwatch.cpu_s
+        return "", stopwatch.cpu_s
 
     def _hear(self, wait_s: float) -> str:
         """Return the test server's next line, or "" if it sends none."""

@@ -9,7 +9,7 @@ model:
 data:
   train_file: data/train.jsonl         # (also --data) one {"prompt": …, "completion": …} or {"text": …} per line
   validation_split: 0.05               # share of the prompts held out, with all their rows, to measure eval_loss
-  max_seq_length: 2048                 # tokens; a longer row is dropped and counted, never truncated
+  # max_seq_length: 2048               # tokens, unset: the model's context; a longer row is dropped, never truncated
 
 lora:
   r: 16
@@ -21,8 +21,8 @@ output_dir: models/sft                 # (also --output) the model is written to
 
 training:
   epochs: 3                            # (also --epochs)
-  batch_size: 2
-  gradient_accumulation_steps: 16      # an optimizer step sees 2 × 16 rows
+  # batch_size: 2
+  # gradient_accumulation_steps: 16    # an optimizer step sees 2 × 16 rows; unset, fewer if the rows are few
   learning_rate: 2e-4
   warmup_ratio: 0.03
   dataloader_num_workers: 0

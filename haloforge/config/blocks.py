@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
-from pydantic import BaseModel, ConfigDict, Field, model_validator
+from pydantic import BaseModel, ConfigDict, Field, field_validator, model_validator
 
 from haloforge.config.former_keys import rename_former_keys
 
@@ -96,7 +96,12 @@ class LoraBlock(Block):
     target_modules: Literal["auto"] | tuple[str, ...] = "auto"
     """Modules that get an adapter, such as [q_proj, v_proj]. auto: every linear layer of the language model, except the
     output head and layers that the engine cannot serve; in a mixture of experts only the attention. The choice is
-    recorded in the run folder."""
+    recorded in the run folder. PEFT's all-linear means auto."""
+
+    @field_validator("target_modules", mode="before")
+    @classmethod
+    def _read_all_linear(cls, modules: Any) -> Any:
+        return "auto" if modules in ("all-linear", ["all-linear"]) else modules
 
 
 class QloraBlock(Block):

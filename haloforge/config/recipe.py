@@ -27,7 +27,8 @@ MIN_PROMPTS = 4
 AVERAGE_STEPS = 50
 MAX_ROLLBACKS = 3
 MIN_REFERENCE_STEPS = 2 * WARMUP_STEPS
-"""With few references, SFT uses smaller batches and then more epochs, so that its cycle outlasts the warm-up."""
+"""With few rows, SFT uses smaller batches, so that it changes the model. In a RAFT run it then adds epochs, so that its
+cycle outlasts the warm-up."""
 DROPOUT = 0.0
 """Each sample is trained on once, and dropout costs a sixth of a step on a CPU."""
 TEMPERATURE = 0.7

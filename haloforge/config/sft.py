@@ -28,8 +28,9 @@ class DataBlock(Block):
     """Assistant turns that the loss covers: all, or only the last one."""
     validation_split: ShareBelowOne = 0.05
     """Share of the prompts held out to measure eval_loss."""
-    max_seq_length: Positive = 2048
-    """Maximum row length in tokens; longer rows are dropped and counted, never truncated."""
+    max_seq_length: Positive | None = None
+    """Maximum row length in tokens; longer rows are dropped and counted, never truncated. Unset: the model's context
+    length."""
 
 
 class SftTrainingBlock(OptimizerBlock):
@@ -38,7 +39,8 @@ class SftTrainingBlock(OptimizerBlock):
     batch_size: Positive = 2
     """Rows per forward pass. On a GPU a pass takes as many of a step's rows as fit its memory."""
     gradient_accumulation_steps: Positive = 16
-    """Forward passes per optimizer step; the effective batch size is batch_size × this."""
+    """Forward passes per optimizer step; the effective batch size is batch_size × this. If this is unset and the rows
+    would give fewer than 32 steps, it is lowered, and then an unset batch_size."""
     learning_rate: LearningRate = 2e-4
     """Peak learning rate, with warm-up and cosine decay."""
     deadline_decay: bool = False

@@ -19,8 +19,13 @@ from haloforge.hardware.needs import (
 from haloforge.hardware.sizing import describe_smaller_trainers, explain_missing_ram
 from haloforge.model.shape import UnknownModelSize
 
+ROW_LIMITS = (65536, 32768, 16384, 8192, 4096, 2048)
+"""The values of `data.max_seq_length` that may be suggested."""
 
-def require_trainer_memory(config: SftConfig, model_dir: str, gpu: Gpu | None, ram: int | None) -> None:
+
+def require_trainer_memory(
+    config: SftConfig, model_dir: str, gpu: Gpu | None, ram: int | None, longest_row: int
+) -> None:
     """Raise NotEnoughMemory, naming the methods that would fit, if SFT does not fit. The model is not loaded.
 
     A model whose sizes are not known is left to the trainer.
@@ -28,15 +33,16 @@ def require_trainer_memory(config: SftConfig, model_dir: str, gpu: Gpu | None, r
     Args:
         gpu: the trainer's GPU, or None if it trains on a CPU.
         ram: the total RAM of the trainer's node.
+        longest_row: in tokens.
     """
 
-    def estimate(changes: Mapping[str, Any]) -> MemoryNeeds:
+    def estimate(changes: Mapping[str, Any], tokens: int = longest_row) -> MemoryNeeds:
         changed = config.with_values(changes)
         return estimate_memory_needs(
             model_dir,
             engine_bytes_per_weight=2,
             trainer_bytes_per_weight=2 if config.hardware.bf16 else 4,
-            max_model_len=config.data.max_seq_length,
+            max_model_len=tokens,
             batch_size=1,
             lora_r=config.lora.r,
             checkpointing=True,
@@ -67,6 +73,15 @@ def require_trainer_memory(config: SftConfig, model_dir: str, gpu: Gpu | None, r
         remedy = f"it fits with method {' or '.join(fitting_methods)}" if fitting_methods else "use a smaller model"
         if gpu and "lora" not in fitting_methods:
             remedy += f". {describe_smaller_trainers(lambda changes: estimate(changes).trainer, gpu.total_bytes)}"
+
+        shorter_limits = (tokens for tokens in ROW_LIMITS if tokens < longest_row)
+        limit = next(
+            (tokens for tokens in shorter_limits if gpu and estimate({}, tokens).trainer <= gpu.total_bytes), 0
+        )
+        if limit:
+            remedy += (
+                f". Or leave out the longest rows, of up to {longest_row} tokens: data.max_seq_length={limit} fits"
+            )
 
         raised = kernel_limit.raise_limit(gpu, ram) if gpu else None
         if raised and estimate({}).trainer <= raised.total_bytes:

@@ -52,9 +52,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("haloforge")
 
-FEW_STEPS = 8
-"""haloforge warns if a training has fewer optimizer steps than this. RAFT's cycles always have at least as many."""
-
 
 def find_checkpoint(name: str, fresh: bool) -> Path:
     """Find the folder that --resume names: first where outputs go, then where inputs are."""
@@ -128,7 +125,7 @@ def _check_inputs(
         (not config.data.validation_split, "early_stopping training.eval_steps", "with data.validation_split: 0"),
         (all(len(row.turns) == 2 for row in prepared.rows), "data.train_on", "on rows that have one answer each"),
     )
-    require_sft_memory(config, prepared.start.base_dir)
+    require_sft_memory(config, prepared.start.base_dir, prepared.longest_row)
     return config, prepared, folder
 
 
@@ -165,7 +162,7 @@ async def _train_on_ray(
         config = resolve_targets(config, prepared.start.base_dir)
         ram = devices.read_memory_bytes(Path("/"), "MemTotal") if placement.node is cluster.here else None
         gpu = get_node_gpus(placement.node)[0] if placement.gpus else None
-        require_trainer_memory(config, prepared.start.base_dir, gpu, ram)
+        require_trainer_memory(config, prepared.start.base_dir, gpu, ram, prepared.longest_row)
 
         _begin(folder, config, prepared, set_keys)
         dtype = "bfloat16" if config.hardware.bf16 else "float32"
@@ -214,13 +211,6 @@ async def _train_on_ray(
         mark_as_cut_short(folder.final_model, report.update.optimizer_steps)
     folder.finish(report)
 
-    steps = report.update.optimizer_steps
-    if steps < FEW_STEPS and not report.cut_short:
-        log.warning(
-            "the training had only %d optimizer steps, so the model has hardly changed: lower "
-            "training.gradient_accumulation_steps, or raise training.epochs",
-            steps,
-        )
     if config.data.validation_split and not report.eval_rows:
         log.warning(
             "data.validation_split %g of %s is less than one prompt: there is no eval_loss and no early stopping, and "

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import hashlib
 import time
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from math import floor
+from math import floor, inf
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput
@@ -24,7 +25,7 @@ from haloforge.model.rendering import load_tokenizer, render_example, render_tex
 from haloforge.trainer.checkpoints import CheckpointState, read_eval_history
 from haloforge.trainer.memory import TrainingOutOfMemory
 from haloforge.trainer.model_trainer import LogRow, ModelTrainer, UpdateReport
-from haloforge.trainer.plan import UpdatePlan
+from haloforge.trainer.plan import UpdatePlan, count_tokens
 from haloforge.trainer.schedule import CheckpointSchedule, EvalHistory
 from haloforge.trainer.settings import TrainerSettings, build_sft_settings, build_sft_update
 from haloforge.trainer.sft_rows import SftRow
@@ -218,42 +219,57 @@ def shuffle_families(families: Iterable[str], seed: int) -> list[str]:
     return sorted(families, key=lambda family: hashlib.sha256(f"{seed}\0{family}".encode()).digest())
 
 
-def count_long_rows(
-    tokenizer: Any, rows: Sequence[SftRow], system_prompt: str | None, limit: int | None
-) -> tuple[int, bool]:
-    """Return how many rows have more than `limit` tokens, and whether that is an estimate.
+class RowLengths(NamedTuple):
+    too_long: int
+    is_estimate: bool
+    """Whether `too_long` comes from a sample."""
+    longest: int
+    """The tokens of the longest row that was tokenised and is not too long."""
 
-    A row with fewer than `limit` bytes cannot be too long, and is not tokenised. If many rows remain, only the largest
-    and an evenly spaced sample of the rest are tokenised.
+
+def measure_rows(tokenizer: Any, rows: Sequence[SftRow], system_prompt: str | None, limit: int | None) -> RowLengths:
+    """Count the rows that have more than `limit` tokens, and find the longest of the others.
+
+    A row with fewer than `limit` bytes cannot be too long, so only a few of those are tokenised. If many rows remain,
+    only the largest and an evenly spaced sample of the rest are tokenised.
     """
-    if limit is None:
-        return 0, False
     template_tokens = sum(map(len, render_example(tokenizer, "x", "x", system_prompt))) + _THOUGHT_MARK_TOKENS
 
-    def count_bytes(row: SftRow) -> int:
+    def count_bytes(row: SftRow) -> float:
+        if row.tool_use.schemas or any(turn.calls for turn in row.turns):
+            return inf  # a template adds text of any length for tools, so only tokenising tells
         repeated_prefix = row.form.gap.before if row.form.gap else ""
         last_exchange = f"{row.prompt or ''}{repeated_prefix}{row.completion}"
         texts = [last_exchange] + [turn.text for turn in row.before]
-        if row.tool_use.schemas or any(turn.calls for turn in row.turns):
-            return limit + 1  # a template adds text of any length for tools, so only tokenising tells
         return sum(template_tokens + len(text.encode("utf-8", "replace")) for text in texts)
 
-    def count_long(subset: Sequence[SftRow]) -> int:
-        return len(subset) - sum(1 for _ in make_examples(tokenizer, subset, system_prompt, limit))
+    def measure_fitting(subset: Sequence[SftRow]) -> list[int]:
+        return [count_tokens(example) for example in make_examples(tokenizer, subset, system_prompt, limit)]
 
-    candidates = sorted((row for row in rows if count_bytes(row) > limit), key=count_bytes)
+    by_size = sorted(rows, key=count_bytes)
+    first_candidate = bisect_right(by_size, limit or inf, key=count_bytes)
+    short_rows = by_size[:first_candidate]
+    candidates = by_size[first_candidate:]
     others = candidates[:-TOKENISED_ROWS]
     largest = candidates[-TOKENISED_ROWS:]
     sample = others[:: 1 + len(others) // TOKENISED_ROWS]
 
-    long_among_largest = count_long(largest)
-    long_among_others = count_long(sample) * len(others) // max(1, len(sample))
-    is_estimate = len(sample) < len(others)
-    return long_among_largest + long_among_others, is_estimate
+    largest_lengths = measure_fitting(largest)
+    sample_lengths = measure_fitting(sample)
+    long_among_largest = len(largest) - len(largest_lengths)
+    long_among_others = (len(sample) - len(sample_lengths)) * len(others) // max(1, len(sample))
+    lengths = [*largest_lengths, *sample_lengths, *measure_fitting(short_rows[-_SHORT_ROWS:])]
+    return RowLengths(
+        too_long=long_among_largest + long_among_others,
+        is_estimate=len(sample) < len(others),
+        longest=max(lengths, default=limit or 0),
+    )
 
 
 TOKENISED_ROWS = 500
-"""`count_long_rows` tokenises this many of the largest rows, and at most as many others."""
+"""`measure_rows` tokenises this many of the largest rows, and at most as many others."""
+_SHORT_ROWS = 20
+"""Of the rows that cannot be too long, it tokenises this many to find the longest."""
 _THOUGHT_MARK_TOKENS = 32
 """An upper bound on the tokens that a chat template adds around a reasoning trace."""
 

@@ -19,7 +19,7 @@ from haloforge.core.records import NO_TOOL_USE, Form, ProjectForm, ToolCall, Too
 from haloforge.judge.answers.lexing import measure_statements, shift_code
 from haloforge.judge.languages.sql.rows import is_sql_row
 from haloforge.judge.tasks.fields import read_first_field
-from haloforge.judge.tasks.files import Row
+from haloforge.judge.tasks.files import Row, parse_structure
 from haloforge.judge.tasks.messages import (
     CONVERSATION_FIELDS,
     THOUGHT_FIELDS,
@@ -122,6 +122,8 @@ class _Findings:
     """The rows that are marked for evaluation only."""
     measured: int = 0
     """The rows that were left out because they are test tasks of a public benchmark."""
+    has_instructions: bool = False
+    """Whether any row has Alpaca's field `instruction`."""
     left_out: Counter[str] = field(default_factory=Counter)
     sets: Counter[str] = field(default_factory=Counter)
     """The number of rows from each public dataset. The key "" counts all other rows."""
@@ -158,7 +160,7 @@ def read_sft_rows(path: str | Path, train_on: TrainOn = "all", evaluation_data: 
     """
     path = fetch_if_on_hub(path)
     folder = find_base_folder(path)
-    rows: list[SftRow] = []
+    parsed: list[tuple[SftRow, bool]] = []
     findings = _Findings()
     for place, row in read_source_rows(path, "training data"):
         findings.rows += 1
@@ -175,13 +177,20 @@ def read_sft_rows(path: str | Path, train_on: TrainOn = "all", evaluation_data: 
 
             set_name = set_format.name if set_format and _is_task(row) else ""
             findings.sets[set_name] += 1
-            rows += parse_sft_row(row, train_on, findings.left_out)
+            has_only_input = _has_only_input(row)
+            findings.has_instructions |= not _is_blank(row.get("instruction"))
+            parsed += ((answer, has_only_input) for answer in parse_sft_row(row, train_on, findings.left_out))
             for name, is_good in list_quality_labels(row):
                 if is_good is None:
                     findings.unclear_labels.setdefault(name, place)
             findings.thought_fields |= _list_thought_fields(row)
         except BadInput as e:
             raise BadInput(f"{path}, {place}: {e}") from e
+
+    # Beside rows with an instruction, `input` is only an addition such as "in Python". Elsewhere it is the question.
+    rows = [answer for answer, has_only_input in parsed if not (has_only_input and findings.has_instructions)]
+    if len(rows) < len(parsed):
+        findings.left_out['an answer to an "input" without its "instruction"'] = len(parsed) - len(rows)
     findings.report(path)
 
     if not evaluation_data:
@@ -192,6 +201,19 @@ def read_sft_rows(path: str | Path, train_on: TrainOn = "all", evaluation_data: 
     if not rows:
         raise BadInput(f"training data {path} has no rows; {EXPECTED_FORMS}")
     return rows
+
+
+def _has_only_input(row: Row) -> bool:
+    """Whether all of the row's question is its field `input`."""
+    pair = find_pair(row)
+    if pair is None or read_first_field(row, CONVERSATION_FIELDS) or _is_blank(row.get("input")):
+        return False
+    question_field, _ = pair
+    return question_field == "input" or _is_blank(row[question_field])
+
+
+def _is_blank(value: object) -> bool:
+    return value is None or (isinstance(value, str) and bool(_NO_QUESTION.fullmatch(value)))
 
 
 def _is_marked_for_evaluation(row: Row) -> bool:
@@ -239,7 +261,8 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
     messages = _add_thought_field(row, messages)
     schema_fields = SCHEMA_FIELDS if schemas and used_fields != ["text"] else ()
     for name in _CONTENT_FIELDS:
-        if row.get(name) and name not in (*used_fields, *schema_fields) and not _repeats(row[name], messages):
+        has_content = parse_structure(row.get(name)) if name in SCHEMA_FIELDS else row.get(name)
+        if has_content and name not in (*used_fields, *schema_fields) and not _repeats(row[name], messages):
             left_out[f'"{name}"'] += 1
 
     if row.get("weight") in (0, "0"):

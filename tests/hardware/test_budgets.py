@@ -296,10 +296,10 @@ def test_a_method_that_cannot_fit_is_refused_with_one_that_does(models):
     with pytest.raises(
         NotEnoughMemory, match=r"method full needs 1\d\d\.\d GiB .* fits with method lora or qlora or dora"
     ):
-        require_trainer_memory(sft, str(models / "7B"), parse_gpu("A,24"), None)
+        require_trainer_memory(sft, str(models / "7B"), parse_gpu("A,24"), None, 2048)
     with pytest.raises(NotEnoughMemory, match=r"but this machine has 32\.0 GiB of RAM; it fits with method lora"):
-        require_trainer_memory(sft, str(models / "7B"), None, 32 * GIB)
-    require_trainer_memory(sft, str(models / "0.5B"), None, 32 * GIB)
+        require_trainer_memory(sft, str(models / "7B"), None, 32 * GIB, 2048)
+    require_trainer_memory(sft, str(models / "0.5B"), None, 32 * GIB, 2048)
     on_cpu = Sizing(sizing(models, "A,80").config, str(models / "7B"), 512, (), ram=8 * GIB)
     with pytest.raises(
         NotEnoughMemory, match=r"the weights alone need .* in engine and trainer.*It fits with|No setting"

@@ -158,9 +158,9 @@ def test_a_model_larger_than_a_card_is_offered_shards_and_qlora_and_fits_with_th
     with find_known_model("deepseek-coder", "33b").folder() as folder:
         sft = SftConfig.model_validate({"training": {"bf16": True}})
         with pytest.raises(NotEnoughMemory, match=offer):
-            require_trainer_memory(sft, folder, parse_gpu(cards[0]), None)
+            require_trainer_memory(sft, folder, parse_gpu(cards[0]), None, 2048)
         sharded = sft.with_values({"training.ranks": 2, "training.shard": True})
-        require_trainer_memory(sharded, folder, parse_gpu(cards[0]), None)
+        require_trainer_memory(sharded, folder, parse_gpu(cards[0]), None, 2048)
 
 
 def test_a_card_keeps_room_for_the_logits_of_a_gpu_unless_there_are_images():

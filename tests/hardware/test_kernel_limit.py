@@ -47,7 +47,7 @@ def test_an_sft_is_told_the_limit_too(tmp_path):
     def require_memory(machine):
         config = SftConfig.model_validate({"training": {"bf16": True}})
         with find_known_model("qwen2.5-coder", "14b").folder() as folder:
-            require_trainer_memory(config, folder, machine.gpus[0], machine.total_ram)
+            require_trainer_memory(config, folder, machine.gpus[0], machine.total_ram, 2048)
 
     with pytest.raises(NotEnoughMemory, match=ADVICE):
         require_memory(measure_64_gb(tmp_path / "default", 31))

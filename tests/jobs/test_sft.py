@@ -267,7 +267,7 @@ def test_a_config_alone_is_enough_and_only_what_is_typed_beats_it(place, trainer
     alone, typed = (call.job for call in trainer.calls)
     assert (alone.plan.epochs, alone.plan.learning_rate, alone.settings.lora_r) == (5, 3e-4, 4)
     assert (typed.plan.epochs, typed.plan.learning_rate, typed.settings.lora_r) == (2, 3e-4, 2)
-    assert alone.plan.gradient_accumulation_steps == 16, "the documented default, where nobody says otherwise"
+    assert alone.plan.warmup_ratio == 0.03, "the documented default, where nobody says otherwise"
 
 
 def test_the_same_command_goes_on_from_the_newest_whole_checkpoint_and_repeats_no_row(place, trainer, caplog):
@@ -318,12 +318,19 @@ def test_a_broken_newest_checkpoint_is_passed_over(place, trainer):
 def test_resume_alone_knows_its_data_and_model_and_takes_later_steps_back(place, trainer, caplog):
     trainer.break_after = 6
     assert sft(*GOOD) == 3
+    (place / "out/final_model").mkdir()  # as a deadline leaves it
     trainer.break_after = None
     assert sft("--resume", "out/checkpoint-2") == 0
     assert trainer.calls[-1].resume == place / "out/checkpoint-2"
     assert trainer.calls[-1].best == place / "out/checkpoint-2"
-    assert "out/checkpoint-4: the training continues from step 2" in caplog.text
-    assert "removed " in caplog.text
+    (backup,) = place.glob("out.before-*")
+    assert f"continues from step 2; the later models are now in {backup}" in caplog.text
+    assert sorted(path.name for path in backup.iterdir()) == [
+        "checkpoint-4",
+        "checkpoint-6",
+        "final_model",
+        "metrics.jsonl",
+    ]
     assert [row["step"] for row in metrics(place / "out")] == [0, 2, 2, 4, 4, 6, 6]
 
 
@@ -576,10 +583,10 @@ def test_a_node_is_chosen_by_name_by_its_gpu_or_because_the_driver_is_there(monk
 
 DOCUMENTED = {
     "model": {"name", "trust_remote_code", "attn_implementation"},
-    "data": {"train_file", "validation_split", "max_seq_length"},
+    "data": {"train_file", "validation_split"},
     "lora": {"r", "alpha", "dropout", "target_modules"},
     "training": {
-        *("epochs", "batch_size", "gradient_accumulation_steps"),
+        "epochs",
         *("learning_rate", "warmup_ratio"),
         *("dataloader_num_workers", "dataloader_pin_memory"),
     },
@@ -633,3 +640,37 @@ def test_of_many_rows_only_the_largest_and_a_sample_are_tokenised(place, trainer
     assert sft("--model=whole", "--data=data.jsonl", "--output=out", "--dry-run", "--set=data.max_seq_length=200") == 0
     assert int(re.search(r"about (\d+) of 209 rows are longer", caplog.text)[1]) == pytest.approx(long, rel=0.1)
     assert len(rendered) <= 21
+
+
+@pytest.mark.parametrize(
+    ("typed", "steps"),
+    [
+        ([], 36),  # 95 rows in 48 batches, 3 times, 4 batches a step
+        (["--epochs=1"], 48),
+        (["--set=training.batch_size=19"], 15),
+        (["--set=training.gradient_accumulation_steps=16"], 9),
+    ],
+)
+def test_few_rows_get_smaller_steps_unless_their_size_is_typed(place, trainer, capsys, typed, steps):
+    rows = [{"prompt": f"p{number}", "completion": "c"} for number in range(100)]
+    (place / "data.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    assert sft(*GOOD, "--dry-run", *typed) == 0
+    assert f"optimizer steps: {steps}," in capsys.readouterr().out
+
+
+def test_a_row_is_too_long_only_for_the_models_context(place, caplog):
+    from haloforge.jobs.preparation.sft import prepare_sft
+    from tests.support.tiny_models import build_model
+
+    settings = build_model(place / "whole", "llama") / "config.json"
+    settings.write_text(json.dumps(json.loads(settings.read_text()) | {"max_position_embeddings": 8000}))
+    rows = [{"prompt": "p", "completion": "c " * words} for words in (1, 2500, 9000)]
+    (place / "data.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+    prepared = prepare_sft(SftConfig(model="whole", data={"train_file": "data.jsonl"}))
+    assert 2500 < prepared.longest_row < 8000
+    assert "1 of 3 rows are longer than 8000 tokens (the model's context)" in caplog.text
+
+
+def test_all_linear_is_another_name_of_auto():
+    assert SftConfig(lora={"target_modules": "all-linear"}).lora.target_modules == "auto"

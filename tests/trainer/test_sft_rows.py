@@ -147,3 +147,21 @@ def test_a_public_task_whose_solution_is_null_is_left_out(read, caplog):
 def test_an_empty_file_is_named(read):
     with pytest.raises(BadInput, match="has no rows"):
         read("")
+
+
+@pytest.mark.parametrize("lost", [{}, {"instruction": None}, {"instruction": ""}, {"instruction": "nan"}])
+def test_an_input_is_the_question_only_in_a_file_without_instructions(tmp_path, caplog, lost):
+    file = tmp_path / "rows.jsonl"
+    bare = json.dumps({**lost, "input": "in Python", "output": "b"}) + "\n"
+    file.write_text(bare)
+    assert [row.completion for row in read_sft_rows(file)] == ["b"]
+
+    file.write_text(bare + json.dumps({"instruction": "Sort a list", "input": "in C", "output": "a"}))
+    assert [row.prompt for row in read_sft_rows(file)] == ["Sort a list\n\nin C"]
+    assert 'without its "instruction" is not trained on (in 1 of the rows)' in caplog.text
+
+
+def test_an_empty_list_of_tools_in_a_text_is_no_content(tmp_path, caplog):
+    file = tmp_path / "rows.jsonl"
+    file.write_text(json.dumps({"prompt": "a", "completion": "b", "tools": "[]"}))
+    assert (len(read_sft_rows(file)), caplog.text) == (1, "")

@@ -29,23 +29,23 @@ def require_raft_memory(config: RaftConfig, model_dir: str, first: RenderedPromp
             require_kernel_compiler()
 
 
-def require_sft_memory(config: SftConfig, model_dir: str) -> None:
+def require_sft_memory(config: SftConfig, model_dir: str, longest_row: int) -> None:
     """Raise NotEnoughMemory if the trainer does not fit."""
     if engine_link.is_engine_server_offered():
-        engine_link.release_engine(only_gpu=_has_spare_ram(config, model_dir))
+        engine_link.release_engine(only_gpu=_has_spare_ram(config, model_dir, longest_row))
     if machine := measure_alone(config):
         largest_gpu = max(machine.gpus, key=lambda gpu: gpu.total_bytes, default=None)
         ram = devices.read_memory_bytes(Path("/"), "MemTotal")
         bf16 = formats.choose_trainer_bf16(config.hardware.bf16, machine.device)
         resolved = config.with_values({"hardware.bf16": bf16})
-        require_trainer_memory(resolved, model_dir, largest_gpu, ram)
+        require_trainer_memory(resolved, model_dir, largest_gpu, ram, longest_row)
 
 
-def _has_spare_ram(config: SftConfig, model_dir: str) -> bool:
+def _has_spare_ram(config: SftConfig, model_dir: str, longest_row: int) -> bool:
     """Whether the trainer's weights take at most half of the RAM that is free while the engine keeps running."""
     available = devices.read_memory_bytes(Path("/"), "MemAvailable") or 0
     try:
-        require_trainer_memory(config, model_dir, None, max(1, available // 2))
+        require_trainer_memory(config, model_dir, None, max(1, available // 2), longest_row)
     except NotEnoughMemory:
         return False
     return True

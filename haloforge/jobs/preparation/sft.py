@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
 
 from haloforge import config as schema
-from haloforge.config import SftConfig
+from haloforge.config import SftConfig, recipe
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.data.history import TaskHistory, convert_row
@@ -29,7 +29,9 @@ from haloforge.model.project_form import decide_form
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.model.rendering import load_tokenizer, render_example, warn_of_unshown_schemas, warn_of_unused_variables
 from haloforge.run.reports.tracking import require_trackers
-from haloforge.trainer.sft import count_long_rows, split_rows
+from haloforge.trainer.plan import plan_steps
+from haloforge.trainer.settings import build_sft_update
+from haloforge.trainer.sft import measure_rows, split_rows
 from haloforge.trainer.sft_rows import SftRow, read_sft_rows
 from haloforge.trainer.targets import check_lora_settings
 
@@ -53,6 +55,8 @@ class PreparedSft:
     """That of the starting model."""
     split: RowSplit | None = None
     """None if the starting model has no history. The split then follows from the rows and the seed."""
+    longest_row: int = 0
+    """The tokens of the longest row that is trained on, for the memory estimate."""
 
     @cached_property
     def parts(self) -> tuple[list[SftRow], list[SftRow]]:
@@ -116,30 +120,56 @@ def prepare_sft(
         rows = [row.with_schemas(()) for row in rows]
 
     tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
-    warn_of_long_rows(tokenizer, rows, config, config.data.max_seq_length or read_context_length(start.base_dir))
+    longest_row = check_row_lengths(tokenizer, rows, config, start)
     first_prompt = render_first_question(tokenizer, rows, config)
 
     history = read_history(start, paths.resolve_output(config.output_dir) if stored_identity else None)
     split = draw_row_split(config, rows, history) if history and not stored_identity else stored_split
-    return PreparedSft(config, start.with_permanent_folders(), rows, first_prompt, history, split)
+    prepared = PreparedSft(config, start.with_permanent_folders(), rows, first_prompt, history, split, longest_row)
+    if stored_identity:
+        return prepared
+
+    train_rows, _ = prepared.parts
+    return replace(prepared, config=fit_step_size(config, len(train_rows)))
 
 
-def warn_of_long_rows(tokenizer: Any, rows: Sequence[SftRow], config: SftConfig, limit: int | None) -> None:
-    """Warn how many rows have more than `limit` tokens. Raises BadInput if all do."""
-    too_long, is_estimate = count_long_rows(tokenizer, rows, config.generation.system_prompt, limit)
-    if too_long == len(rows):
+def fit_step_size(config: SftConfig, rows: int) -> SftConfig:
+    """Shrink the optimizer steps of a small data set, so that there are enough. What the user has set stays."""
+    set_keys = config.training.model_fields_set
+    if not rows or "gradient_accumulation_steps" in set_keys:
+        return config
+
+    plan = replace(build_sft_update(config), min_steps=recipe.MIN_REFERENCE_STEPS, max_epochs=config.training.epochs)
+    steps = plan_steps(rows, plan)
+    batch_size = plan.batch_size if "batch_size" in set_keys else steps.batch_size
+    if steps.notices:
+        log.info("the rows are few, so an optimizer step has only %d of them", batch_size * steps.accumulation)
+    return config.with_values(
+        {"training.batch_size": batch_size, "training.gradient_accumulation_steps": steps.accumulation}
+    )
+
+
+def check_row_lengths(tokenizer: Any, rows: Sequence[SftRow], config: SftConfig, start: StartPoint) -> int:
+    """Warn how many rows are too long, and return the tokens of the longest other one. Raises BadInput if all are."""
+    limit = config.data.max_seq_length or read_context_length(start.base_dir)
+    limit_name = "data.max_seq_length" if config.data.max_seq_length else "the model's context"
+    lengths = measure_rows(tokenizer, rows, config.generation.system_prompt, limit)
+
+    if lengths.too_long == len(rows):
         raise BadInput(
-            f"none of {len(rows)} rows can be trained on: they are longer than {limit} tokens; raise "
-            "data.max_seq_length, or use shorter rows"
+            f"none of {len(rows)} rows can be trained on: they are longer than {limit} tokens ({limit_name}); use "
+            "shorter rows, or raise that limit"
         )
-    if too_long:
+    if lengths.too_long:
         log.warning(
-            "%s%d of %d rows are longer than %d tokens (data.max_seq_length) and are not trained on",
-            "about " if is_estimate else "",
-            too_long,
+            "%s%d of %d rows are longer than %d tokens (%s) and are not trained on",
+            "about " if lengths.is_estimate else "",
+            lengths.too_long,
             len(rows),
             limit,
+            limit_name,
         )
+    return lengths.longest
 
 
 def find_sft_start(name: str) -> StartPoint:

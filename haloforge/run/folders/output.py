@@ -184,7 +184,7 @@ class OutputFolder:
             return None
 
         folder = self.path.resolve()
-        backup = _choose_backup_path(folder)
+        backup = choose_backup_path(folder)
         with contextlib.closing(OutputFolder(folder)) as locked:
             locked.open()  # refused while another driver writes it
             earlier_run = _list_earlier_run(folder)
@@ -282,7 +282,7 @@ def _list_earlier_run(folder: Path) -> list[Path]:
     return owner.list_entries(folder) if owner else []
 
 
-def _choose_backup_path(folder: Path) -> Path:
+def choose_backup_path(folder: Path) -> Path:
     while True:
         backup = folder.with_name(f"{folder.name}.before-{time.strftime('%Y%m%d-%H%M%S')}")
         if not backup.exists():
@@ -348,5 +348,5 @@ def _drop_new_demo_values(values: Mapping[str, Any], stored: Mapping[str, Any]) 
 
 def _drop_decided_autos(values: Mapping[str, Any], run_values: Mapping[str, Any]) -> dict[str, Any]:
     """Drop each `auto` that the run has already resolved, so that the resolved value stays."""
-    decided = {key for key in DECIDED_KEYS if key in run_values and values.get(key) == "auto"}
+    decided = {key for key in DECIDED_KEYS if key in run_values and values.get(key) in ("auto", "all-linear")}
     return {key: value for key, value in values.items() if key not in decided}

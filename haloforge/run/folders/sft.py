@@ -21,7 +21,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, format_json_line, stop_on_write_error
 from haloforge.data.history import TaskHistory
 from haloforge.run.folders import layouts
-from haloforge.run.folders.output import LOGS_FOLDER, METRICS_FILE, METRICS_KEYS, OutputFolder
+from haloforge.run.folders.output import LOGS_FOLDER, METRICS_FILE, METRICS_KEYS, OutputFolder, choose_backup_path
 from haloforge.run.folders.tensorboard_log import TensorBoardLog, remove_event_files
 from haloforge.trainer import checkpoints
 from haloforge.trainer.sft import FINAL_MODEL, SftReport
@@ -119,8 +119,8 @@ class SftFolder(OutputFolder):
     def find_resume_point(self, asked: Path | None) -> tuple[Path | None, Path | None]:
         """Prepare to resume from the checkpoint `asked`, else from the newest complete one, else from the start.
 
-        Removes what a killed driver or later steps left: partly transferred folders, later or broken checkpoints, and
-        metrics rows of later steps.
+        Later checkpoints and their final model are moved aside. What a killed driver left is removed: partly
+        transferred folders, broken checkpoints, and metrics rows of later steps.
 
         Returns:
             The checkpoint to resume from, and the best one so far by eval_loss.
@@ -143,22 +143,33 @@ class SftFolder(OutputFolder):
             )
 
         with stop_on_write_error(self.path):
-            self._remove_later_than(step)
+            self._set_aside_later_than(step)
+            self._remove_leftovers()
             self._open_metrics(step)
         return chosen, best_path
 
-    def _remove_later_than(self, step: int) -> None:
+    def _set_aside_later_than(self, step: int) -> None:
         complete_checkpoints = checkpoints.list_complete_checkpoints(self.path)
-        kept = {path for path in complete_checkpoints if (checkpoints.parse_step(path) or 0) <= step}
+        later = [path for path in complete_checkpoints if (checkpoints.parse_step(path) or 0) > step]
+        if not later:
+            return
+
+        backup = choose_backup_path(self.path.resolve())
+        backup.mkdir()
+        if (self.path / METRICS_FILE).exists():
+            shutil.copy(self.path / METRICS_FILE, backup)
+        for path in filter(Path.exists, (*later, self.final_model)):
+            shutil.move(path, backup)
+        log.info("the training continues from step %d; the later models are now in %s", step, backup)
+
+    def _remove_leftovers(self) -> None:
+        kept = set(checkpoints.list_complete_checkpoints(self.path))
         if self.is_cut_short:  # the deadline's model stays usable until a new one replaces it
             kept.add(self.final_model)
 
         for path in list(self.path.iterdir()):
-            if path in kept or not OWN_FILES.fullmatch(path.name):
-                continue
-            if path in complete_checkpoints:
-                log.warning("removed %s: the training continues from step %d", path, step)
-            shutil.rmtree(path)
+            if path not in kept and OWN_FILES.fullmatch(path.name):
+                shutil.rmtree(path)
 
     def _open_metrics(self, step: int) -> None:
         """Keep the rows up to a step, in metrics.jsonl and in logs/, and append from there on."""

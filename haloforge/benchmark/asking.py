@@ -77,7 +77,7 @@ class Asker:
         if variables := self.config.model.chat_template_kwargs:
             sampling["chat_template_kwargs"] = variables
         if task.tool_use.schemas:
-            sampling["tools"] = [json.loads(schema) for schema in task.tool_use.schemas]
+            sampling["tools"] = [_format_tool(schema) for schema in task.tool_use.schemas]
         reply = await self.client.chat(messages, max_tokens=limit, **sampling)
 
         # A truncated reply may be untagged reasoning, whose code drafts must not count as the answer.
@@ -135,6 +135,13 @@ def find_fillable_gap(task: Task) -> Gap | None:
     """Return the task's missing span or function body, if fill-in-the-middle can be used for it."""
     form = replace(task, asked_as="infill").form
     return form.gap if form.infills else None
+
+
+def _format_tool(schema: str) -> dict[str, Any]:
+    """Leave out the type of the result, which is transformers' addition to the protocol. Mistral refuses it."""
+    tool: dict[str, Any] = json.loads(schema)
+    tool["function"].pop("return", None)
+    return tool
 
 
 def _encode_images(task: Task) -> list[dict[str, Any]]:

@@ -48,6 +48,13 @@ class _ScoredStore(_Store):
     def get_reward(self):
         return self.stock
 
+def _find(customer: int) -> list:
+    """List a customer's orders."""
+    return [(customer, "bolts"), (customer, "nuts")]
+
+def _count_orders(completions, **columns):
+    return [messages[1]["content"].count((7, "nuts")) + 10 * len(messages[1]["content"]) for messages in completions]
+
 def _reward(completions, environments, **columns):
     return [100 * len(messages) + 10 * store.stock for messages, store in zip(completions, environments)]
 '''
@@ -120,6 +127,16 @@ def test_an_environment_is_scored_by_itself_by_a_reward_function_or_by_a_verifie
     run(service, *options)
     assert service.asked[-1]["messages"][0]["content"] == "How many? Hurry."
     assert read_result()["greedy"] == score
+
+
+def test_a_reward_gets_a_list_as_in_trl_and_the_server_gets_only_what_its_protocol_knows(service):
+    lay_out(service, ("_find", '{"customer": "7"}'))
+    run(service, "--tools=store.py:_find", "--verifier=store.py:_count_orders")
+    assert read_result()["greedy"] == 21
+
+    request = service.asked[-1]
+    assert request["messages"][-1]["content"] == "[(7, 'bolts'), (7, 'nuts')]"
+    assert request["tools"][0]["function"].keys() == {"name", "description", "parameters"}
 
 
 @pytest.mark.parametrize(

@@ -9,10 +9,11 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
 
-from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.errors import BadInput
 from haloforge.core.long_numbers import to_json
 from haloforge.core.records import TOOL_PROCESSES, TOOL_RESULT_CHARACTERS, TOOL_TIMEOUT_S, Task
 from haloforge.judge.tools import built_in
+from haloforge.judge.tools.schemas import describe_tool
 from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.base import explain_error
 
@@ -89,12 +90,12 @@ class UsersTools:
     @cached_property
     def _schemas(self) -> dict[str | None, tuple[str, ...]]:
         shared = [built_in.SCHEMAS[name] for name in self._settings.built_in_names]
-        shared += map(_describe, self.functions)
+        shared += map(describe_tool, self.functions)
 
         by_environment = {}
         for name in self._factories or [None]:
             methods = list_methods(self.make_environment(name)) if self._factories else []
-            schemas = [*shared, *map(_describe, methods)]
+            schemas = [*shared, *map(describe_tool, methods)]
             _check_names([schema["function"]["name"] for schema in schemas])
             by_environment[name] = tuple(to_json(schema) for schema in schemas)
         return by_environment
@@ -112,21 +113,6 @@ def _check_names(names: Sequence[str]) -> None:
     name, count = Counter(names).most_common(1)[0]
     if count > 1:
         raise BadInput(f"{count} tools are called {name}; rename one, or leave it out")
-
-
-def _describe(function: Function) -> dict[str, Any]:
-    try:
-        from transformers.utils import get_json_schema
-    except ImportError as e:
-        raise MissingTool("describing your own tools to a model needs transformers: pip install transformers") from e
-
-    try:
-        return dict(get_json_schema(function))
-    except Exception as e:  # its exceptions have no base class of their own
-        raise BadInput(
-            f"the tool {getattr(function, '__name__', function)} needs type hints and a docstring with `Args:`, or a "
-            f"name that begins with _ if it is no tool: {e}"
-        ) from e
 
 
 def _split_name(named: str) -> tuple[str, str]:

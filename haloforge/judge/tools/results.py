@@ -3,17 +3,25 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import fields, is_dataclass
+from types import NoneType
 from typing import Any, NamedTuple
 
-from haloforge.core.long_numbers import from_json
+from haloforge.core.long_numbers import from_json, write_literal
 from haloforge.core.records import ToolCall
+from haloforge.judge.tasks.plain import convert_types
+from haloforge.judge.tools.parameters import BadArguments
 from haloforge.judge.verifiers.reward_contracts import wait_for
 
 # The ways in which a call fails.
 ERROR = "error"
 TIMEOUT = "timeout"
 MALFORMED = "malformed"
+
+MAX_LIST_CHARACTERS = 1_000_000
+"""A reward gets only the first members of a longer list, because the sample stores them."""
 
 
 class ToolResult(NamedTuple):
@@ -22,6 +30,8 @@ class ToolResult(NamedTuple):
     """ERROR, TIMEOUT or MALFORMED; "" if the call worked."""
     ends_episode: bool = False
     """The call has taken the environment's state with it."""
+    list_literal: str | None = None
+    """The result as a Python literal, if it is a list. TRL gives that to a reward as it is, and all else as text."""
 
     def shorten(self, max_characters: int) -> ToolResult:
         text = self.text[:max_characters].encode(errors="replace").decode()  # no tokenizer takes a lone surrogate
@@ -34,7 +44,10 @@ def report_failure(failure: str, reason: str) -> ToolResult:
     return ToolResult(str({"error": reason}), failure)
 
 
-def call_tool(function: Callable[..., Any], call: ToolCall) -> ToolResult:
+def call_tool(
+    function: Callable[..., Any], call: ToolCall, convert: Callable[[Mapping[str, Any]], dict[str, Any]] = dict
+) -> ToolResult:
+    """Call the function with the arguments that `convert` makes of the model's."""
     arguments = from_json(call.arguments)
     try:
         inspect.signature(function).bind(**arguments)
@@ -42,6 +55,42 @@ def call_tool(function: Callable[..., Any], call: ToolCall) -> ToolResult:
         return report_failure(MALFORMED, f"{call.name}: {e}")
 
     try:
-        return ToolResult(str(wait_for(function(**arguments))))
+        result = wait_for(function(**convert(arguments)))
+        return ToolResult(str(result), list_literal=_write_list(result) if isinstance(result, list) else None)
+    except BadArguments as e:
+        return report_failure(MALFORMED, f"{call.name}: {e}")
     except (Exception, SystemExit) as e:
         return report_failure(TIMEOUT if isinstance(e, TimeoutError) else ERROR, str(e) or type(e).__name__)
+
+
+def _write_list(members: list[Any]) -> str:
+    literals = []
+    length = 0
+    for member in members:
+        literal = write_literal(_make_literal(member))
+        length += len(literal)
+        if length > MAX_LIST_CHARACTERS:
+            break
+        literals.append(literal)
+    return f"[{', '.join(literals)}]"
+
+
+def _make_literal(value: Any) -> Any:
+    """Return the nearest value that a Python literal can hold. A row of a database becomes a tuple or a dict."""
+    if type(value) in (str, bytes, int, bool, NoneType):
+        return value
+    if isinstance(value, float):
+        return float(value) if math.isfinite(value) else str(value)
+    if isinstance(value, list):
+        return [_make_literal(member) for member in value]
+    if isinstance(value, tuple):
+        return tuple(map(_make_literal, value))
+    if isinstance(value, set | frozenset):
+        return set(map(_make_literal, value))
+    if hasattr(value, "keys"):
+        return {_make_literal(key): _make_literal(member) for key, member in dict(value).items()}
+    if is_dataclass(value):
+        return {field.name: _make_literal(getattr(value, field.name)) for field in fields(value)}
+
+    converted = convert_types(value)
+    return str(value) if converted is value else _make_literal(converted)

@@ -16,6 +16,7 @@ from haloforge.core.secrecy import hide_secrets
 from haloforge.judge.tasks.plain import convert_types
 from haloforge.judge.tools.definitions import ENVIRONMENT_COLUMN, ToolSettings, UsersTools, list_methods
 from haloforge.judge.tools.leaks import LeakDetector
+from haloforge.judge.tools.parameters import Parameters
 from haloforge.judge.tools.results import ToolResult, call_tool
 from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.base import explain_error
@@ -69,7 +70,8 @@ class _Worker:
 
     def call(self, call: ToolCall) -> ToolResult:
         function = next(function for function in self._functions if function.__name__ == call.name)
-        return call_tool(function, call).shorten(self._settings.max_result_characters)
+        result = call_tool(function, call, Parameters(function).convert)
+        return result.shorten(self._settings.max_result_characters)
 
     def get_reward(self, copies_attributes: bool) -> EnvironmentReport:
         reward = None

@@ -223,7 +223,15 @@ def _make_trl_keywords(answers: Sequence[Answer], is_chat: bool, logged: list[di
 
 
 def _list_messages(answer: Answer) -> list[dict[str, Any]]:
-    return list(answer.episode.messages) if answer.episode else [_read_completion(answer).message]
+    if not answer.episode:
+        return [_read_completion(answer).message]
+
+    # As in TRL, a tool's list is a list, although the model got its text.
+    messages = [dict(message) for message in answer.episode.messages]
+    for message in messages:
+        if "list_literal" in message:
+            message["content"] = read_literal(message.pop("list_literal"))
+    return messages
 
 
 def _copy_environment(attributes: Mapping[str, str]) -> _EnvironmentCopy:

@@ -102,9 +102,8 @@ async def play_episode(player: Player, tools: Tools, task: Task, max_calls: int)
                 report = last_report
 
     failures = Counter(result.failure for result in results if result.failure)
-    episode = Episode(
-        _format_as_trl(turns), len(results), dict(failures), observation, report.reward, report.attributes
-    )
+    messages = _format_as_trl(turns, results if task.is_scored else ())
+    episode = Episode(messages, len(results), dict(failures), observation, report.reward, report.attributes)
     return Played(episode, message.text, finish_reason)
 
 
@@ -130,13 +129,22 @@ def read_attempt(written: Any) -> Attempt:
     return Attempt(call)
 
 
-def _format_as_trl(turns: Sequence[Turn]) -> tuple[dict[str, Any], ...]:
-    """Return the messages as TRL gives them to a reward function, which is with each thought in a field of its own."""
+def _format_as_trl(turns: Sequence[Turn], results: Sequence[ToolResult]) -> tuple[dict[str, Any], ...]:
+    """Return the messages as TRL gives them to a reward function, which is with each thought in a field of its own.
+
+    Args:
+        results: a list among them is stored as a literal, which keeps its tuples through JSON.
+    """
     messages = format_messages(turns)
     for message in messages:
         thought = _THOUGHT.match(message["content"]) if message["role"] == "assistant" else None
         if thought:
             message |= {"reasoning_content": thought[1], "content": message["content"][thought.end() :]}
+
+    result_messages = [message for message in messages if message["role"] == "tool"]
+    for message, result in zip(result_messages, results, strict=False):
+        if result.list_literal is not None:
+            message["list_literal"] = result.list_literal
     return tuple(messages)
 
 

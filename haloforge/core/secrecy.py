@@ -41,6 +41,7 @@ _FORMS = re.compile(
     r"(?=[\w-]{0,99}(?:\d|[A-Za-z]{11}))[\w-]{8,}|\bA[KS]IA[A-Z\d]{16}\b|\beyJ[\w-]{6,}\.[\w-]+\.[\w-]*"
     r"|(?:\$(?:2[aby]|argon2\w*|[56](?=\$[\w./]{6}))|\bpbkdf2_\w+)\$[\w$=,./+]+|-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*"
     r"|(?:(?<=api-key )|(?<=--token )|(?<=--password )|(?<=: Token ))(?=\S{0,99}\d)[^\s\"']{8,}"
+    r"|(?<=hooks\.slack\.com/services/)[\w/]+|\bSG\.[\w-]{16,}\.[\w-]{16,}"
     r"|(?<=Bearer )[\w.~+/=%-]{6,}|(?<=Basic )(?=\w*[\d=])[A-Za-z\d+/]{10,}=*"
     r"""|(?<=://)[^\s:/"'@]{1,200}(?=@)|(?:(?<=://)|(?<=\w:/))[^\s:/"']{0,200}:[^\s"]{1,200}(?=@)"""
     r"""|(?:(?<=[?&](?:key|sig)=)|(?<=[?&]code=))[^\s&"']+"""
@@ -103,6 +104,16 @@ def names_secret(text: str) -> bool:
     return bool(_SURE_NAME.search(text))
 
 
+def find_known_forms(text: str) -> list[str]:
+    """List the parts of a text that have the form of a key, a password hash or a login."""
+    return _FORMS.findall(text)
+
+
+def split_name(name: str) -> str:
+    """Return a name in snake case, with an underscore before each word: `_api_key` for `apiKey`."""
+    return "_" + re.sub(r"(?<=[a-z])(?=[A-Z])|[\W_]+", "_", name).lower()
+
+
 def note_secrets(settings: Mapping[str, Any], wary: bool = False) -> None:
     """Register the secrets in these settings, so that `hide_secrets` hides them in any later text."""
     _noted.update(_list_secrets(settings, wary))
@@ -139,7 +150,7 @@ def _is_named_secret(value: str, path: str) -> bool:
     # a flag such as TOKENIZERS_PARALLELISM=false is no secret
     if path.startswith(FREE_SETTINGS) and value.lower() in ("true", "false", "0", "1"):
         return False
-    snake_name = "_" + re.sub(r"(?<=[a-z])(?=[A-Z])|[\W_]+", "_", path).lower()
+    snake_name = split_name(path)
     if _LIKELY_NAME.search(snake_name):
         return True
     return len(value) >= MIN_KEY_LENGTH and bool(_KEY_NAME.search(snake_name))

@@ -18,6 +18,7 @@ from haloforge.judge.tasks.files import PlacedRow, Row
 from haloforge.judge.tasks.folders import has_tasks, read_folder
 from haloforge.judge.tasks.image_files import parse_images, rebase_paths
 from haloforge.judge.tasks.places import rebase_project
+from haloforge.judge.tasks.project_keys import hide_project_keys
 from haloforge.judge.tasks.prompts import add_solution, parse_prompt, parse_task
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
 from haloforge.judge.tasks.shapes.image_questions import gather_images
@@ -78,7 +79,7 @@ def write_selections(selections: Mapping[Path, Sequence[Row]], command: str, inp
 def _format_lines(path: Path, rows: Iterable[Row], folder: Path) -> Iterator[str]:
     for row in rows:
         rebased = rebase_paths(_name_images(row), folder, path)
-        rebased = rebase_project(rebased, folder, path)
+        rebased = rebase_project(hide_project_keys(rebased, folder), folder, path)
         rebased = rebase_database(rebased, folder, path)
         yield format_json_line(rebased)
 

@@ -22,11 +22,19 @@ from haloforge.judge import sandbox
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.languages import LANGUAGES, MINED, get_title, list_family
 from haloforge.judge.languages.python.project import environment as python
+from haloforge.judge.tasks.project_keys import STAND_INS_NOTE, StandIns
 from haloforge.judge.verifiers.projects import layout
 from haloforge.judge.verifiers.projects.files import list_project_files
 from haloforge.judge.verifiers.projects.layout import list_members
 from haloforge.judge.verifiers.projects.request import Options, Request
-from haloforge.judge.verifiers.projects.stored import Part, Project, compute_digest, read_files, read_versions
+from haloforge.judge.verifiers.projects.stored import (
+    Part,
+    Project,
+    compute_digest,
+    parse_part,
+    read_files,
+    read_versions,
+)
 from haloforge.judge.verifiers.projects.suites import SuitePool
 from haloforge.judge.verifiers.projects.suites.base import SuiteBroken
 from haloforge.progress.stages import ListenerGroup, Stage
@@ -95,8 +103,20 @@ def open_project(request: Request) -> Project:
 
     _require_part(request, parts, refused)
     refused |= dict.fromkeys(layout.list_other_parts(request.files.copied), "its language is not mined")
-    request_digest = compute_digest(files, [request.subfolder, asdict(request.options), list(map(asdict, parts))])
-    return Project(request.root.name, files, parts, {"request": request_digest, "refused": refused, "dropped": {}})
+
+    # From here on, nothing sees the project's keys.
+    stand_ins = StandIns(files, [part.environment.variables for part in parts])
+    files = stand_ins.replace_in_files(files)
+    part_rows = stand_ins.replace(list(map(asdict, parts)))
+    options = stand_ins.replace(asdict(request.options))
+
+    notes = {
+        "request": compute_digest(files, [request.subfolder, options, part_rows]),
+        "refused": refused,
+        "dropped": {},
+        STAND_INS_NOTE: list(stand_ins.by_key.values()),
+    }
+    return Project(request.root.name, files, list(map(parse_part, part_rows)), notes)
 
 
 def _is_requested(request: Request, folder: str, language: str) -> bool:

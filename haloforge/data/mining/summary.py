@@ -10,6 +10,7 @@ from typing import Any
 from haloforge.core.paths import format_path
 from haloforge.data.mining.output import Output, read_reasons
 from haloforge.data.mining.preparing import name_part
+from haloforge.judge.tasks.project_keys import STAND_INS_NOTE
 from haloforge.judge.verifiers.projects.stored import Part, Project
 from haloforge.judge.verifiers.projects.verifier import TRUST
 
@@ -28,6 +29,8 @@ def describe_mining(project: Project, output: Output, file: Path) -> list[str]:
             f"  trust {TRUST}: {count} of {count} share a process with their tests",
             f"  the project is stored in {format_path(output.folder)}; keep it beside the tasks",
         ]
+    if stand_ins := project.notes.get(STAND_INS_NOTE):
+        lines.append(f"  keys and passwords replaced by stand-ins: {len(stand_ins)}")
 
     for part in project.parts:
         lines += _describe_part(part, project.notes["dropped"][name_part(part.folder, part.language)])

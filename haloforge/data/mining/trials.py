@@ -18,6 +18,7 @@ from haloforge.data.mining.mutating import Mutation, garble_unshown_texts, list_
 from haloforge.data.mining.prompts import MIN_REJECTING_TESTS
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.syntax import Function
+from haloforge.judge.tasks.project_keys import STAND_INS_NOTE
 from haloforge.judge.verifiers.projects.placing import place_answer
 from haloforge.judge.verifiers.projects.suites.base import (
     Suite,
@@ -140,6 +141,9 @@ class Trials:
         shortcut = partial(self._runner.predict_status, candidate.function)
         if fault := self._explain_unusable_place(function, candidate.lines):
             return fault
+        code = self._sources.parse(function.path).read_lines(candidate.lines)
+        if any(stand_in in code for stand_in in self._project.notes.get(STAND_INS_NOTE, ())):
+            return "places that hold a key or password"
 
         def screen(cheat: Mutation) -> str | None:
             """Return a cheat's status. A whole-body cheat rules out all tasks of its function, so only that is worth a

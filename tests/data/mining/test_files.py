@@ -68,6 +68,14 @@ def test_environments_builds_and_earlier_tasks_stay_out_without_being_ignored(tm
     assert list_project_files(tmp_path).copied == ["a.py", "rows.jsonl", "tool/build/__init__.py"]
 
 
+def test_key_files_stay_out_unless_git_tracks_them(tmp_path):
+    write(tmp_path, "secrets.py", "tokens.json", "ca.pem", "credentials.json", "deploy/id_rsa", "conf/tls.key")
+    write(tmp_path, "server.pem", "tests/client.pem", text="-----BEGIN PRIVATE KEY-----")
+    git(tmp_path, "init")
+    git(tmp_path, "add", "tests")
+    assert list_project_files(tmp_path).copied == ["ca.pem", "secrets.py", "tests/client.pem", "tokens.json"]
+
+
 def test_a_project_past_the_limit_is_refused_with_its_largest_folders(tmp_path, monkeypatch):
     monkeypatch.setattr(files, "MAX_PROJECT_BYTES", 1000)
     write(tmp_path, "videos/a", "videos/b", text="x" * 900)

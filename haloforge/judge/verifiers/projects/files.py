@@ -18,7 +18,13 @@ from haloforge.core.tools import run_tool
 
 MAX_PROJECT_BYTES = 256 << 20
 MAX_PROJECT_FILES = 50_000
-_SECRET_FILE = re.compile(r"(?:.*/)?(?:\.env(?:\.[^/]*|rc)?|[^/]*\.env|\.(?:netrc|pypirc|npmrc|git-credentials))")
+_SECRET_FILE = re.compile(
+    r"(?:.*/)?(?:\.env(?:\.[^/]*|rc)?|\.(?:netrc|pypirc|npmrc|pgpass|htpasswd|git-credentials)|\.(?:aws|ssh|kube)/.*"
+    r"|[^/]*\.(?:env|key|p8|p12|pfx|ppk|jks|keystore|kdbx|tfvars|tfstate)|id_(?:rsa|dsa|ecdsa|ed25519)|kubeconfig"
+    r"|(?:[^/]*[._-])?(?:credentials|secrets?|api[_-]?keys?|service[_-]?account)\.(?:json|ya?ml|toml|ini|txt)"
+    r"|credentials|\.?token(?:\.json|\.txt)?)",
+    re.I,
+)
 _GENERATED_OR_BACKUP = re.compile(r"(?:.*/)?(?:__pycache__/.*|[^/]*(?:\.py[co]|\.orig|\.bak|\.swp|~))")
 _BUILD_FOLDERS = {"build", "_build", "dist", "htmlcov", "node_modules", ".tox", ".nox", ".eggs", ".hg", ".svn", ".jj"}
 _NON_SOURCE_MARKERS = (
@@ -79,8 +85,14 @@ def _select_untracked(folder: Path, untracked: list[str]) -> list[str]:
         has_marker = any((path / marker).exists() for marker in _NON_SOURCE_MARKERS)
         return is_build_output or has_marker or is_left_out(subfolder.parent)
 
-    without_secrets = [name for name in untracked if not _SECRET_FILE.fullmatch(name)]
+    without_secrets = [name for name in untracked if not _is_key_file(folder, name)]
     return [name for name in without_secrets if not is_left_out(PurePosixPath(name).parent)]
+
+
+def _is_key_file(folder: Path, name: str) -> bool:
+    if name.endswith(".pem"):  # it may hold only public certificates
+        return _is_plain_file(folder / name) and b"PRIVATE KEY" in (folder / name).read_bytes()
+    return bool(_SECRET_FILE.fullmatch(name))
 
 
 def _is_package(folder: Path) -> bool:

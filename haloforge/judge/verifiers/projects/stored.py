@@ -1,6 +1,6 @@
 """The archive of a mined project: one ZIP file beside its tasks, named after the digest of its content.
 
-    files/…        the project, without what git ignores
+    files/…        the project, without what git ignores, and with stand-ins for its keys (tasks/project_keys.py)
     project.json   for each part (subproject): its environment, its tests, and their line coverage
 
 The archive refers to the environment by paths and does not contain it, so a machine without those paths cannot judge
@@ -16,7 +16,7 @@ import re
 import stat
 import zipfile
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from functools import lru_cache
 from importlib.util import decode_source
 from pathlib import Path
@@ -26,14 +26,14 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.files import stop_on_write_error
 from haloforge.judge.languages import LANGUAGES, MINED
-from haloforge.judge.verifiers.projects.workspace_server import Files
+from haloforge.judge.tasks.archives import DAMAGE_ERRORS, FILES, MANIFEST, Files, read_archive
+from haloforge.judge.tasks.project_keys import find_stand_ins
 
 FORMAT = 2
-MANIFEST = "project.json"
-FILES = "files/"
 # A Python encoding declaration in the first two lines (PEP 263).
 _CODING = re.compile(r"\A(?:[ \t]*(?:#.*)?\n)??[ \t]*#.*?coding[:=][ \t]*([-\w.]+)")
 MAX_NAMED_CHANGES = 3
+_REAL_KEYS = "real keys"
 
 
 @dataclass(frozen=True)
@@ -182,23 +182,31 @@ def read_project(path: str) -> Project:
 @lru_cache(maxsize=16)
 def _read_archive(found: Path) -> Project:
     try:
-        with zipfile.ZipFile(found) as archive:
-            manifest = json.loads(archive.read(MANIFEST))
-            if manifest["format"] > FORMAT:
-                raise BadInput(f"{found} was written by a later release of haloforge; upgrade")
-            files = {}
-            for entry in archive.infolist():
-                if entry.filename.startswith(FILES):
-                    mode = entry.external_attr >> 16
-                    files[entry.filename.removeprefix(FILES)] = (mode, archive.read(entry))
+        manifest, files = read_archive(found)
+        if manifest["format"] > FORMAT:
+            raise BadInput(f"{found} was written by a later release of haloforge; upgrade")
+        stand_ins = find_stand_ins(manifest, files)
 
         notes = manifest.pop("notes")
         if compute_digest(files, manifest) != found.stem:
             raise ValueError("its content does not fit its name")
-        parts = [Part(**{**row, "environment": Environment(**row["environment"])}) for row in manifest["parts"]]
-        return Project(manifest["name"], files, parts, notes)
-    except (zipfile.BadZipFile, KeyError, ValueError, TypeError) as e:
+
+        parts = [parse_part(row) for row in stand_ins.replace(manifest["parts"])]
+        if stand_ins.by_key:
+            parts = [_note_real_keys(part) for part in parts]
+        return Project(manifest["name"], stand_ins.replace_in_files(files), parts, notes)
+    except DAMAGE_ERRORS as e:
         raise BadInput(f"{found} is damaged ({e}); mine the project again") from e
+
+
+def parse_part(row: Mapping[str, Any]) -> Part:
+    return Part(**{**row, "environment": Environment(**row["environment"])})
+
+
+def _note_real_keys(part: Part) -> Part:
+    """Note that the tests were recorded with real keys. Like a changed package, that makes them run again."""
+    versions = part.environment.versions | {_REAL_KEYS: ""}
+    return replace(part, environment=replace(part.environment, versions=versions))
 
 
 def read_versions(part: Part) -> dict[str, str]:
@@ -223,6 +231,8 @@ def digest_environment(project: Project, path: str) -> str:
 
 
 def describe_change(before: Mapping[str, str], now: Mapping[str, str]) -> str:
+    if _REAL_KEYS in before:
+        return "its keys are replaced by stand-ins"
     if not before:
         return "an earlier release mined it, and did not record its packages"
     names = sorted(name for name in {*before, *now} if before.get(name) != now.get(name))

@@ -13,9 +13,10 @@ import pytest
 
 from haloforge.core.errors import MissingTool
 from haloforge.judge.judge import Judge
+from haloforge.judge.tasks.archives import MANIFEST
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_prompt_row
-from haloforge.judge.verifiers.projects.stored import MANIFEST, compute_digest, read_project
+from haloforge.judge.verifiers.projects.stored import compute_digest, read_project
 from tests.support.projects import mine, write_project
 from tests.support.small_project import write_files
 

@@ -121,7 +121,7 @@ def run(
 
         from haloforge.benchmark.forms import add_examples, add_own_answers
         from haloforge.benchmark.own_answers import has_run_statistics
-        from haloforge.data.grouping import name_groups
+        from haloforge.data.grouping import take_with_groups
         from haloforge.data.questions import read_questions
         from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows, read_tasks, read_tasks_for
         from haloforge.judge.tasks.sources import find_source, name_source
@@ -139,9 +139,8 @@ def run(
             all_tasks = read(task_file, "prompts")
         else:
             all_tasks = read_tasks_for(settings, task_file, bad=bad_rows, limit=limit)
-        tasks = dict(islice(all_tasks.items(), limit))
         others = read_tasks_for(settings, group_with, bad=make_bad_rows(settings)) if group_with else {}
-        groups = name_groups(tasks, others.values())
+        tasks, groups = take_with_groups(all_tasks.values(), limit, others.values())
 
         examples_path = find_task_file(few_shot, "few-shot examples") if few_shot else None
         if examples_path and has_run_statistics(examples_path):
@@ -195,7 +194,7 @@ def evaluate(
 ) -> None:
     """Evaluate a model on a public benchmark, prompted as the benchmark's own harness does."""
     with exit_on_error(debug, quiet):
-        from haloforge.data.grouping import name_groups
+        from haloforge.data.grouping import MAX_LATER_TASKS, name_groups
         from haloforge.data.prepare import find_set, tasks
         from haloforge.jobs.preparation.tasks import make_bad_rows
 
@@ -213,11 +212,13 @@ def evaluate(
         settings = resolve_settings(config, set_, flag_values)
         bad_rows = make_bad_rows(settings)
         selected_tasks = {task.id: task for task in islice(tasks(name, split, input, bad_rows.reasons), limit)}
+        # Later tasks help to find the groups, but are not worth a download.
+        later_tasks = islice(tasks(name, split, input), limit, limit + MAX_LATER_TASKS) if input and limit else ()
         measure_and_print(
             settings,
             name,
             selected_tasks,
-            name_groups(selected_tasks),
+            name_groups(selected_tasks, later_tasks),
             models=model,
             samples=samples,
             k=k,

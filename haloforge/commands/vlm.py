@@ -117,21 +117,24 @@ def benchmark(
     with exit_on_error(debug, quiet):
         from pathlib import Path
 
-        from haloforge.data.grouping import name_groups
+        from haloforge.data.grouping import take_with_groups
         from haloforge.data.image_tasks import IMAGE_SETS, load_image_tasks
         from haloforge.data.sets import SETS
+        from haloforge.judge.tasks.sources import is_hub_name
 
         if dataset in IMAGE_SETS:
             split = split or SETS[dataset].for_evaluation[0]
         settings = benchmarks.resolve_settings(config, set_, {"generation.temperature": temperature}, PRESETS)
 
         _look_for_model(model or settings.start_point, is_fetched=dataset in IMAGE_SETS and not input)
-        tasks = load_image_tasks(dataset, split, input, limit)
+        is_local = dataset not in IMAGE_SETS and not is_hub_name(dataset)
+        loaded = load_image_tasks(dataset, split, input, None if is_local else limit)
+        tasks, groups = take_with_groups(loaded.values(), limit)
         measure_and_print(
             settings,
             Path(dataset).stem,
             tasks,
-            name_groups(tasks),
+            groups,
             models=[model] if model else [],
             samples=samples,
             k=k,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 
 from haloforge.core.records import Task, Turn
 from haloforge.data.likeness import join_pairs, normalise_text
@@ -13,6 +14,8 @@ from haloforge.judge.tasks.prompts import add_solution
 
 MAX_WORDINGS = 16
 """A group with more distinct questions than this in one language shares a label or template, and not a problem."""
+MAX_LATER_TASKS = 2000
+"""The tasks beyond a limit that help to find groups. All of a large file would take minutes."""
 
 
 def group_tasks(tasks: Sequence[Task], keeps_templates_together: bool = False) -> list[int]:
@@ -67,6 +70,15 @@ def name_groups(tasks: Mapping[str, Task], others: Iterable[Task] = ()) -> dict[
     for id_, number in zip(tasks, numbers, strict=False):
         members[number].append(id_)
     return {id_: ids[0] for ids in members.values() if len(ids) > 1 for id_ in ids}
+
+
+def take_with_groups(
+    tasks: Iterable[Task], limit: int | None, others: Iterable[Task] = ()
+) -> tuple[dict[str, Task], dict[str, str]]:
+    """Return the first `limit` tasks by id, and their groups as `name_groups` finds them beside the later tasks."""
+    remaining = iter(tasks)
+    taken = {task.id: task for task in islice(remaining, limit)}
+    return taken, name_groups(taken, [*islice(remaining, MAX_LATER_TASKS), *others])
 
 
 def write_question(task: Task) -> str:

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from statistics import fmean
 from typing import Generic
 
-from haloforge.stats.interval import Interval, estimate_within, find_score_range
+from haloforge.stats.interval import Interval, find_score_range
 from haloforge.stats.outcomes import Outcome, TaskKey, count_groups
-from haloforge.stats.paired_gain import Gain, estimate_gain, make_scores, number_groups
+from haloforge.stats.paired_gain import Gain, bound_gain, estimate_gain, make_scores, number_groups
 
 
 @dataclass(frozen=True)
@@ -24,7 +24,7 @@ class Comparison(Generic[TaskKey]):
     lost: list[TaskKey]
     gain: Gain
     interval: Interval | None
-    """The 95% interval of the gain. It is more cautious than the test, so it may include 0 for a significant gain."""
+    """The 95% interval of the gain. It excludes 0 exactly if the gain is significant. None if the range is unknown."""
 
     @property
     def is_better(self) -> bool:
@@ -66,13 +66,13 @@ def compare_outcomes(before: Mapping[TaskKey, Outcome], after: Mapping[TaskKey, 
     scores_before = [outcome.score for outcome in first.values()]
     scores_after = [outcome.score for outcome in second.values()]
     groups = number_groups(change.group for change in changes.values())
+    paired_scores = (make_scores(scores_after), make_scores(scores_before), groups)
 
-    # A task's score can at most change from one end of the range to the other.
-    change_range = None
+    interval = None
     score_range = find_score_range([*scores_before, *scores_after], count_groups(grouped))
     if score_range:
         lowest, highest = score_range
-        change_range = (lowest - highest, highest - lowest)
+        interval = bound_gain(*paired_scores, largest_change=highest - lowest)
 
     return Comparison(
         tasks=len(tasks),
@@ -81,6 +81,6 @@ def compare_outcomes(before: Mapping[TaskKey, Outcome], after: Mapping[TaskKey, 
         after=fmean(scores_after),
         won=[task for task in tasks if changes[task].score > 0],
         lost=[task for task in tasks if changes[task].score < 0],
-        gain=estimate_gain(make_scores(scores_after), make_scores(scores_before), groups),
-        interval=estimate_within(changes.values(), change_range).interval,
+        gain=estimate_gain(*paired_scores),
+        interval=interval,
     )

@@ -40,7 +40,7 @@ class Estimate(NamedTuple):
 def estimate_mean(outcomes: Collection[Outcome]) -> Estimate:
     """Return the mean score of at least one outcome, with its interval."""
     groups = len({outcome.group for outcome in outcomes})
-    return estimate_within(outcomes, find_score_range([outcome.score for outcome in outcomes], groups))
+    return _estimate_within(outcomes, find_score_range([outcome.score for outcome in outcomes], groups))
 
 
 def find_score_range(scores: Collection[float], groups: int) -> Interval | None:
@@ -57,7 +57,7 @@ def find_score_range(scores: Collection[float], groups: int) -> Interval | None:
     return lowest, highest
 
 
-def estimate_within(outcomes: Collection[Outcome], score_range: Interval | None) -> Estimate:
+def _estimate_within(outcomes: Collection[Outcome], score_range: Interval | None) -> Estimate:
     """Return the mean of scores that cannot leave this range, with its interval."""
     mean = math.fsum(outcome.score for outcome in outcomes) / len(outcomes)
     if score_range is None:

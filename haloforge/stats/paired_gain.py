@@ -1,4 +1,4 @@
-"""The one test by which two models are compared: their paired gain on the same tasks, with its standard error.
+"""The one test by which two models are compared: their paired gain on the same tasks, with its interval.
 
 Three questions are asked of it, each with its own threshold:
 
@@ -32,7 +32,11 @@ FALSE_ALARM_RATE = 0.02
 ROUNDING = 1e-12
 """Averaged scores that differ by less than this are equal."""
 
+BISECTIONS = 30
+"""They find an end of an interval to a billionth of the range of the scores."""
+
 _NORMAL = NormalDist()
+_CRITICAL_Z = _NORMAL.inv_cdf(1 - CHANCE_LEVEL / 2)
 
 
 @dataclass(frozen=True)
@@ -78,10 +82,54 @@ def estimate_gain(scores: Scores, baseline: Scores, groups: Groups) -> Gain:
 
     total = float(changes.sum())
     spread = math.sqrt(changes @ changes)
-    # With few changes the total moves in coarse steps, which would make luck look significant.
-    corrected = max(0.0, abs(total) - float(np.abs(changes).min()))
+    corrected = max(0.0, abs(total) - _find_correction(changes))
     tasks = int(is_paired.sum())
     return Gain(mean=total / tasks, error=spread / tasks, z=math.copysign(corrected / spread, total))
+
+
+def bound_gain(scores: Scores, baseline: Scores, groups: Groups, largest_change: float) -> tuple[float, float]:
+    """Return the 95% interval of the gain: the true gains that the test does not reject.
+
+    So the interval excludes 0 exactly if the gain is significant. Every task must have both scores.
+
+    Args:
+        largest_change: the most by which a task's score can rise or fall.
+    """
+    gain = estimate_gain(scores, baseline, groups)
+    sizes = np.bincount(groups)
+    changes = np.bincount(groups, scores - baseline)
+    correction = _find_correction(changes)
+
+    def is_rejected(true_gain: float) -> bool:
+        residuals = changes - true_gain * sizes
+        # A true gain that is not between 0 and the observed one may come from a few large changes that these tasks
+        # happen to lack, and which add variance. Without it, equal scores on all tasks would give no width.
+        unseen = max(0.0, true_gain - max(0.0, gain.mean), min(0.0, gain.mean) - true_gain)
+        variance = residuals @ residuals + (sizes @ sizes) * unseen * (largest_change - abs(true_gain))
+        return bool(abs(residuals.sum()) - correction > _CRITICAL_Z * math.sqrt(variance))
+
+    def find_end(limit: float) -> float:
+        """Bisect between the observed gain and the limit. The test has already decided on which side of 0 to look."""
+        inside = gain.mean
+        outside = limit
+        if min(inside, outside) <= 0 <= max(inside, outside):
+            inside, outside = (inside, 0.0) if gain.is_significant else (0.0, outside)
+
+        for _ in range(BISECTIONS):
+            middle = (inside + outside) / 2
+            if is_rejected(middle):
+                outside = middle
+            else:
+                inside = middle
+        return inside
+
+    return find_end(-largest_change), find_end(largest_change)
+
+
+def _find_correction(changes: Scores) -> float:
+    """Return the smallest change. The total moves in such steps, which would make luck look significant."""
+    steps = np.abs(changes[np.abs(changes) > ROUNDING])
+    return float(steps.min()) if steps.size else 0.0
 
 
 def make_scores(values: Iterable[float | None]) -> Scores:

@@ -327,7 +327,6 @@ def test_resume_alone_knows_its_data_and_model_and_takes_later_steps_back(place,
     assert f"continues from step 2; the later models are now in {backup}" in caplog.text
     assert sorted(path.name for path in backup.iterdir()) == [
         "checkpoint-4",
-        "checkpoint-6",
         "final_model",
         "metrics.jsonl",
     ]

@@ -134,3 +134,11 @@ def test_the_training_tasks_show_a_benchmark_that_equal_references_are_only_a_la
     with_training = run_benchmark(monkeypatch, file, (), tmp_path / "a.json", "--group-with", tmp_path / "train.jsonl")
     assert [problem["group"] for _, problem in sorted(alone["problems"].items())] == ["question0", "question1"] * 2
     assert [problem["group"] for problem in with_training["problems"].values()] == [""] * 4
+
+
+@pytest.mark.parametrize(("problems", "groups"), [([0] * 20, 2), ([0] * 4, 1)], ids=["a label", "one problem"])
+def test_a_limit_does_not_change_which_tasks_are_related(tmp_path, monkeypatch, problems, groups):
+    file = tmp_path / "test.jsonl"
+    write_tasks(file, problems)
+    result = run_benchmark(monkeypatch, file, (), tmp_path / "a.json", "--limit=2")
+    assert len({problem["group"] or id_ for id_, problem in result["problems"].items()}) == groups

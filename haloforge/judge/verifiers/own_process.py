@@ -23,6 +23,7 @@ import haloforge
 from haloforge.core import leash
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.records import Answer, VerifyResult
+from haloforge.judge.sandbox.waiting import wait_for_reply
 from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.base import Verifier, explain_error, make_json_values, make_lost_verdict, verdict
 from haloforge.judge.verifiers.functions import RewardVerifier
@@ -169,7 +170,7 @@ class ChildProcess:
     def call(self, message: object, timeout_s: float) -> Any:
         try:
             self._connection.send(message)
-            if not self._connection.poll(timeout_s):
+            if not wait_for_reply([self._connection.fileno()], self._process.pid, timeout_s):
                 raise ProcessTimedOut(f"it did not return within {timeout_s:g} s")
             reply = self._connection.recv()
         except (EOFError, OSError) as e:

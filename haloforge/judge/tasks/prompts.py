@@ -34,6 +34,7 @@ from haloforge.judge.tasks.messages import (
     split_tool_turns,
 )
 from haloforge.judge.tasks.plain import convert_types, drop_table_nulls, make_plain_row
+from haloforge.judge.tasks.project_keys import hide_project_keys
 from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows
 from haloforge.judge.tasks.shapes.common import add_starter
 from haloforge.judge.tasks.shapes.image_questions import name_images, read_question
@@ -229,6 +230,7 @@ def add_solution(task: Task) -> Task:
 
 def parse_task(row: Row, folder: Path = Path(), keep_unread: KeepUnread = False) -> Task:
     """Like `parse_prompt`, but the prompt may be missing, because the row of an answer needs none."""
+    row = hide_project_keys(row, folder)
     if keep_unread == "all":
         return _parse_question_only(convert_types(row), folder, REWARD_KIND)
 

@@ -7,11 +7,11 @@ folder for writing.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Protocol, cast
 
-from haloforge.config import RaftConfig, flatten
+from haloforge.config import RaftConfig, flatten, recipe
 from haloforge.config.former_keys import rename_former_keys
 from haloforge.config.schedule import read_schedule_settings, resolve_schedule
 from haloforge.core.files import RowFile, format_json_line, write_text
@@ -100,7 +100,11 @@ def _recover_schedule(identity: dict[str, Any]) -> dict[str, Any]:
     default_config = RaftConfig(method=settings["method"])
     defaults = flatten(default_config.model_dump(mode="json"))
     changed = {key: value for key, value in settings.items() if value != defaults[key]}
-    return asdict(resolve_schedule(default_config.with_values(changed)))
+    schedule = resolve_schedule(default_config.with_values(changed))
+
+    # These releases also took their share of a rate that the user had set.
+    refining_rate = settings["training.refining_rate"] or recipe.REFINING_SHARE * schedule.learning_rate
+    return asdict(replace(schedule, refining_rate=refining_rate))
 
 
 def _recover_selection(folder: Folder) -> None:

@@ -14,6 +14,7 @@ from decimal import ROUND_HALF_UP, Decimal
 from itertools import islice, product
 
 from haloforge.core.secrecy import HIDDEN, hide_secrets, names_secret
+from haloforge.judge.languages.sql.personal import has_personal_form
 from haloforge.judge.languages.sql.text import has_order
 
 ResultRow = tuple[object, ...]
@@ -214,7 +215,8 @@ def _round_alike(first: ResultRow, second: ResultRow) -> tuple[ResultRow, Result
 def _show(rows: Rows, is_secret: bool) -> str:
     def show(row: ResultRow) -> str:
         hides = is_secret or any(isinstance(cell, str) and names_secret(cell) for cell in row)
-        return HIDDEN if hides else repr(hide_secrets(row, "", wary=True))[:60]
+        cells = [HIDDEN if isinstance(cell, str) and has_personal_form(cell) else cell for cell in row]
+        return HIDDEN if hides else repr(hide_secrets(cells, "", wary=True))[:60]
 
     first = ", ".join(map(show, rows[:2]))
     if len(rows) > 2:

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from functools import cache, lru_cache
 from pathlib import Path
+from typing import NamedTuple
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
@@ -39,6 +40,15 @@ _LIMITS = sandbox.Limits(cpu_s=120, wall_s=120, memory_bytes=2048 * sandbox.MIB,
 _making_copies = threading.Lock()
 _in_use: dict[Path, str] = {}
 """For each database that its owner is still writing to: the digest under which this process first read it."""
+
+
+class ColumnValues(NamedTuple):
+    table: str
+    name: str
+    texts: list[str]
+    """Its distinct short texts, the commonest first."""
+    rows: int
+    """How many rows have one of them."""
 
 
 def find_file(name: str, folder: Path) -> Path:
@@ -81,7 +91,7 @@ def store_database(path: Path) -> tuple[str, Tables]:
         digest = _in_use[path] if path in _in_use and has_snapshot(_in_use[path]) else _store_version(path)
     except OSError as e:
         raise BadInput(f"cannot read the database {path}: {e.strerror}") from e
-    return digest, _read_tables(locate_store() / digest)
+    return digest, read_tables(digest)
 
 
 def _store_version(path: Path) -> str:
@@ -108,10 +118,10 @@ def _store_version(path: Path) -> str:
 
 
 @lru_cache(maxsize=4)
-def read_values(digest: str) -> list[tuple[str, str, list[str]]]:
-    """Return (table, column, texts with the commonest first) for the columns of a snapshot that prompts may show."""
+def read_values(digest: str) -> list[ColumnValues]:
+    """Return the short texts of a snapshot's columns, without secrets."""
     printed = _call(f"{INSIDE}:print_values", os.fsencode(locate_store() / digest / SNAPSHOT), "cannot read values")
-    return [(table, column, texts) for table, column, texts in json.loads(printed)]
+    return [ColumnValues(*fields) for fields in json.loads(printed)]
 
 
 def find_snapshot(path: str, digest: str) -> Path:
@@ -200,8 +210,8 @@ def _digest_file(path: Path, version: object) -> str:
 
 
 @lru_cache(maxsize=1024)
-def _read_tables(folder: Path) -> Tables:
-    tables: Tables = json.loads((folder / _TABLES).read_bytes())
+def read_tables(digest: str) -> Tables:
+    tables: Tables = json.loads((locate_store() / digest / _TABLES).read_bytes())
     return tables
 
 

@@ -148,7 +148,7 @@ def describe_tables(path: bytes) -> None:
 
 
 def print_values(path: bytes) -> None:
-    """Print, as JSON, [table, column, its short texts with the commonest first] for each column.
+    """Print, as JSON, [table, column, its short texts with the commonest first, how many rows have one] per column.
 
     Skipped are URLs, secrets, columns of mostly secrets, and rows that name a secret, as in a table of settings.
     """
@@ -173,13 +173,14 @@ def print_values(path: bytes) -> None:
                 if text.isprintable() and "://" not in text:
                     texts_by_column[at].append(text)
 
-            for name, texts in zip(names, texts_by_column, strict=True):
+            for at, (name, texts) in enumerate(zip(names, texts_by_column, strict=True)):
                 hidden = hide_secrets(texts, _name_column(table, name), wary=True)
                 shown = [text for text, other in zip(texts, hidden, strict=True) if text == other]
                 if shown and 2 * len(shown) >= len(texts):
-                    columns.append((table, name, shown))
+                    columns.append((table, name, shown, sum(counts[at, text] for text in shown)))
 
-    print(json.dumps([(table, name, texts[: MAX_INDEXED_VALUES // len(columns)]) for table, name, texts in columns]))
+    most_texts = MAX_INDEXED_VALUES // max(1, len(columns))
+    print(json.dumps([(table, name, texts[:most_texts], count) for table, name, texts, count in columns]))
 
 
 def _name_column(table: str, column: str) -> str:

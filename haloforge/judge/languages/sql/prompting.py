@@ -19,14 +19,16 @@ from haloforge.core.errors import BadInput
 from haloforge.judge.languages.sql import databases
 from haloforge.judge.languages.sql.databases import Tables
 from haloforge.judge.languages.sql.inside import quote_name
+from haloforge.judge.languages.sql.personal import EXAMPLES, list_personal_columns
 
 SCHEMA_HEAD = "Answer with one SQLite query on these tables:"
 SCHEMA_END = "Write only the SQL query for this question:"
 """Without this reminder, a small model answers from the values that it has just read."""
-EXAMPLES = 2
+EXAMPLES_TITLE = "Example values:"
 MAX_EXAMPLE_COLUMNS = 40
 MAX_MATCHES = 8
 MAX_MATCH_WORDS = 8
+_EXAMPLE_LINES = re.compile(rf"^{EXAMPLES_TITLE}\n((?:.+: '.*'\n)+)", re.M)
 
 
 class _Value(NamedTuple):
@@ -50,7 +52,8 @@ def build_sql_prompt(
     """
     digest, all_tables = databases.store_database(databases.find_file(os.fspath(database), Path()))
     full_question = add_hint(question, hint)
-    return describe_database(digest, choose_tables(all_tables, tables), full_question, values) + full_question
+    description = describe_database(digest, choose_tables(all_tables, tables), full_question, values)
+    return drop_personal_examples(description, digest) + full_question
 
 
 def add_hint(question: str, *hints: str | None) -> str:
@@ -66,7 +69,7 @@ def choose_tables(tables: Tables, names: Sequence[str]) -> Tables:
 
 
 def describe_database(digest: str, tables: Tables, question: str, values: bool | None) -> str:
-    """Return the paragraph before a question.
+    """Return the paragraph before a question, which must still go through `drop_personal_examples`.
 
     Args:
         values: whether values are shown. None gives the text of release 0.2, whose digest is stored in older runs: it
@@ -77,15 +80,29 @@ def describe_database(digest: str, tables: Tables, question: str, values: bool |
 
     lines = [SCHEMA_HEAD, *_format_tables(tables, _quote_if_needed)]
     if values:
-        lines += _format_values("Example values:", _choose_examples(digest, tables))
+        lines += _format_values(EXAMPLES_TITLE, _choose_examples(digest, tables))
         lines += _format_values("Values in the question:", _match_values(digest, tables, question))
     lines.append(SCHEMA_END)
     return "\n".join(lines) + "\n\n"
 
 
+def drop_personal_examples(text: str, digest: str) -> str:
+    """Remove the examples of personal columns from a prompt. Values that the question names stay.
+
+    This is a step of its own because task files store their prompts, and older ones have examples of all columns.
+    """
+
+    def drop(examples: re.Match[str]) -> str:
+        personal = tuple(f"{_name_column(*column)}: " for column in list_personal_columns(digest))
+        kept = [line for line in examples[1].splitlines(keepends=True) if not line.startswith(personal)]
+        return "".join([f"{EXAMPLES_TITLE}\n", *kept]) if kept else ""
+
+    return _EXAMPLE_LINES.sub(drop, text)
+
+
 def _choose_examples(digest: str, tables: Tables) -> list[_Value]:
     """Return the commonest texts of some columns, in the schema's order."""
-    columns = {(table, column): texts for table, column, texts in databases.read_values(digest) if table in tables}
+    columns = {(table, column): texts for table, column, texts, _ in databases.read_values(digest) if table in tables}
 
     # If not all columns fit, prefer categories (few distinct texts) to names, which a question spells out anyway.
     fewest_texts_first = sorted(columns, key=lambda place: len(columns[place]))
@@ -151,13 +168,16 @@ def _format_tables(tables: Tables, quote: Callable[[str], str]) -> list[str]:
 def _format_values(title: str, values: Iterable[_Value]) -> list[str]:
     by_column = defaultdict(list)
     for value in values:
-        name = f"{_quote_if_needed(value.table)}.{_quote_if_needed(value.column)}"
         literal = "'" + value.text.replace("'", "''") + "'"
-        by_column[name].append(literal)
+        by_column[_name_column(value.table, value.column)].append(literal)
 
     if not by_column:
         return []
     return [title, *(f"{name}: {', '.join(literals)}" for name, literals in by_column.items())]
+
+
+def _name_column(table: str, column: str) -> str:
+    return f"{_quote_if_needed(table)}.{_quote_if_needed(column)}"
 
 
 def _split_words(text: str) -> tuple[str, ...]:
@@ -169,7 +189,7 @@ def _split_words(text: str) -> tuple[str, ...]:
 @lru_cache(maxsize=4)
 def _index_values(digest: str) -> dict[tuple[str, ...], list[_Value]]:
     index = defaultdict(list)
-    for table, column, texts in databases.read_values(digest):
+    for table, column, texts, _ in databases.read_values(digest):
         for text in texts:
             index[_split_words(text)].append(_Value(table, column, text))
     return dict(index)

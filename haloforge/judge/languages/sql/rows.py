@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path, PurePath
 
 from haloforge.core.errors import BadInput
@@ -94,7 +94,6 @@ def add_sql_fields(task: Task, row: Row, folder: Path) -> Task:
     path = find_database(row, folder)
     digest, tables = store_database(path)
     text = _add_schema(task, row, digest, tables)
-    schema = text.partition("\n\n")[0] + "\n\n" if text.startswith(prompting.SCHEMA_HEAD) else ""
     return replace(
         task,
         text=text,
@@ -103,9 +102,27 @@ def add_sql_fields(task: Task, row: Row, folder: Path) -> Task:
         tests=expected,
         reference=reference or None,
         compare=compare,
-        database=Database(str(path), digest, schema, tuple(map(strip_end, others))),
+        database=Database(str(path), digest, _find_schema(text), tuple(map(strip_end, others))),
         origin=replace(task.origin, set_name=_SET_NAMES.get(set_name, "")),
     )
+
+
+def drop_personal_examples(task: Task) -> Task:
+    """Return an SQL task without examples of personal columns in any of its messages."""
+    assert task.database is not None
+    drop = partial(prompting.drop_personal_examples, digest=task.database.digest)
+    text = drop(task.text)
+    return replace(
+        task,
+        text=text,
+        before=tuple(replace(turn, text=drop(turn.text)) for turn in task.before),
+        few_shot=tuple(replace(turn, text=drop(turn.text)) for turn in task.few_shot),
+        database=replace(task.database, schema=_find_schema(text)),
+    )
+
+
+def _find_schema(text: str) -> str:
+    return text.partition("\n\n")[0] + "\n\n" if text.startswith(prompting.SCHEMA_HEAD) else ""
 
 
 def _add_schema(task: Task, row: Row, digest: str, tables: Tables) -> str:

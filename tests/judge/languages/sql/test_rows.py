@@ -187,7 +187,6 @@ def test_values_follow_the_tables_and_those_of_the_question_come_last(shop):
         "customers(id, name, city, age)",
         '"order"("group", key, password)',
         "Example values:",
-        "customers.name: 'Ada', 'Bo'",
         "customers.city: 'Oslo', 'Rome'",
         """"order"."group": 'O''Neil'""",
         """"order".key: 'IN'""",

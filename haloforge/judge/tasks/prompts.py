@@ -272,8 +272,8 @@ def _parse_sql_row(row: Row, folder: Path) -> Task:
     task = sql_rows.add_sql_fields(without_sql, row, folder)
     # If the id was generated from the content, generate it again, now with the SQL fields.
     if without_sql.id == compute_content_digest(without_sql):
-        return replace(task, id=compute_content_digest(task))
-    return task
+        task = replace(task, id=compute_content_digest(task))
+    return sql_rows.drop_personal_examples(task)  # last, so that generated ids are those which stored runs have
 
 
 def _parse_question_only(row: Row, folder: Path, tests_kind: str) -> Task:

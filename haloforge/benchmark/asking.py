@@ -58,7 +58,13 @@ class Asker:
     async def _chat(self, request: SampleRequest) -> Reply:
         """Tool calls become part of the answer's text, as they are in a local model's."""
         reply = await self.continue_chat(request, (), self.choose_chat_limit(request))
-        return replace(reply, text=reply.text + format_calls({"tool_calls": reply.calls}))
+        text = reply.text + format_calls({"tool_calls": reply.calls})
+
+        # A trainer's reward function sees the thought, which many servers take out of the text.
+        if request.task.is_scored and reply.thought:
+            is_unfinished = reply.error == CUT_OFF and not text
+            text = f"<think>{reply.thought}" if is_unfinished else f"<think>{reply.thought}</think>{text}"
+        return replace(reply, text=text)
 
     def choose_chat_limit(self, request: SampleRequest) -> int:
         return CHAT_TOKENS if self.uses_chat_limit else request.max_new_tokens

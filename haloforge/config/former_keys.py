@@ -22,6 +22,17 @@ FORMER_SFT_KEYS = {
 }
 FORMER_KEYS = FORMER_RAFT_KEYS | FORMER_SFT_KEYS
 """Former key → current key. No former key means anything else in either schema."""
+TRL_FORM = "trl_form"
+"""A former key of `verifier.args`, which turned on what is now the default."""
+
+
+def upgrade_stored_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """A copy of a folder's stored config or identity, with today's keys."""
+    upgraded = rename_former_keys(settings)
+    verifier = upgraded.get("verifier")
+    if isinstance(verifier, dict) and verifier.get("args"):
+        verifier["args"] = {key: value for key, value in verifier["args"].items() if key != TRL_FORM}
+    return upgraded
 
 
 def rename_former_keys(settings: Mapping[str, Any]) -> dict[str, Any]:

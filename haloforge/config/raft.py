@@ -26,7 +26,7 @@ from haloforge.config.blocks import (
     ShareBelowOne,
     Temperature,
 )
-from haloforge.config.former_keys import rename_former_keys
+from haloforge.config.former_keys import TRL_FORM, upgrade_stored_settings
 from haloforge.core.records import (
     COMPILE_CPU_S,
     CPU_S,
@@ -322,6 +322,13 @@ class VerifierBlock(Block):
     """What Python answers and tests may import besides the standard library, as pip names it: [numpy]. Every verifier's
     node needs them."""
 
+    @field_validator("args")
+    @classmethod
+    def _drop_trl_form(cls, arguments: dict[str, Any]) -> dict[str, Any]:
+        if arguments.get(TRL_FORM) is False:
+            raise ValueError(f"leave out {TRL_FORM}: a new run's reward functions get answers as TRL decodes them")
+        return {key: value for key, value in arguments.items() if key != TRL_FORM}
+
     @field_validator("stages", mode="before")
     @classmethod
     def _drop_redundant_custom_type(cls, stages: Any) -> Any:
@@ -579,7 +586,7 @@ def fill_defaults(
         defaults: the identity of a default config. None: RAFT's.
         blocks: also add missing blocks. Pass False if `before` is only a part of an identity.
     """
-    before = rename_former_keys(before)
+    before = upgrade_stored_settings(before)
     full_defaults = dict(select_identity(RaftConfig()) if defaults is None else defaults)
     for path, value in EARLIER_VALUES.items():
         block, _, key = path.partition(".")

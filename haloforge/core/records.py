@@ -455,7 +455,7 @@ class Answer:
     token_ids: tuple[int, ...] | None = field(default=None, kw_only=True)
     """The sampled tokens, for a reward function. None if they are not known."""
     trl_completion: TrlCompletion | None = field(default=None, kw_only=True)
-    """What a reward function gets in place of `text`, with `verifier.args.trl_form`."""
+    """What a reward function gets in place of `text`. None if the tokens are not known."""
     episode: Episode | None = field(default=None, kw_only=True)
     """The episode that `text` ends, for a reward function."""
 

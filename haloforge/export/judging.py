@@ -24,12 +24,16 @@ from haloforge.judge.tasks.messages import format_messages
 from haloforge.model.infill_cutting import cut_middle
 from haloforge.model.rendering import (
     build_conversation,
+    decode_answer,
+    find_opened_thought,
     find_stop_strings,
     find_stop_token_ids,
     load_tokenizer,
     render_task,
 )
+from haloforge.model.trl_form import decode_as_trl
 from haloforge.model.vision import count_max_images
+from haloforge.run.folders.statistics import uses_trainers_form
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.abstention import settle_abstentions
 from haloforge.stats.outcomes import Outcome
@@ -42,6 +46,10 @@ PARALLEL_REQUESTS = 8
 def judge_answers(source: ExportSource, answers: Answers) -> dict[str, Outcome]:
     """Return the outcome of each of the source's tasks whose answer could be verified."""
     rows = [RowAnswer(text, source.tasks[id_], id=id_) for id_, text in answers.items()]
+    if any(row.task.is_scored for row in rows):
+        model = source.config.model
+        tokenizer = load_tokenizer(source.start.base_dir, model.trust_remote_code, model.template)
+        rows = [_prepare_for_reward(tokenizer, source, row) for row in rows]
     results = judge_texts(source.config, rows)
 
     verified = []
@@ -61,6 +69,19 @@ def judge_answers(source: ExportSource, answers: Answers) -> dict[str, Outcome]:
     if source.floor is not None:
         verified = settle_abstentions(verified, source.tasks, source.floor)
     return metrics.collect_outcomes(verified, source.tasks, source.groups)
+
+
+def _prepare_for_reward(tokenizer: Any, source: ExportSource, answer: RowAnswer) -> RowAnswer:
+    """Give an answer the form that the reward function got in training. Its tokens are recovered from its text."""
+    prompt_ids = _render(tokenizer, source, answer.task)
+    opened_thought = find_opened_thought(tokenizer, prompt_ids)
+    ids = tokenizer.encode(answer.text.removeprefix(opened_thought), add_special_tokens=False)
+
+    completion = None
+    if source.run is None or uses_trainers_form(source.run.statistics):
+        completion = decode_as_trl(tokenizer, prompt_ids, ids)
+    text = opened_thought + decode_answer(tokenizer, ids)
+    return replace(answer, text=text, token_ids=tuple(ids), trl_completion=completion)
 
 
 def require_llama_cpp() -> None:
@@ -104,9 +125,9 @@ def answer_by_llama_cpp(source: ExportSource, file: Path, model: Path) -> Answer
     }
 
     def answer(task: Task) -> str:
-        # The chat route would take tool calls out of the answer's text.
+        # The chat route would take tool calls out of the answer's text, and the thought, which a reward may read.
         has_tools = task.tool_use.schemas or any(turn.calls for turn in task.conversation)
-        if tokenizer.chat_template and not (task.place or task.form.prefill or has_tools):
+        if tokenizer.chat_template and not (task.place or task.form.prefill or has_tools or task.is_scored):
             messages = format_messages(build_conversation(task.text, generation.system_prompt, task.before))
             reply = server.handle_chat_completions({"messages": messages, **request_fields})
             return str(_take_choice(reply, file)["message"]["content"] or "")
@@ -194,7 +215,12 @@ def answer_by_vllm(source: ExportSource, folder: Path) -> Answers:
             samples = await asyncio.gather(*map(engine.sample, requests))
         finally:
             await engine.close()
-        return {sample.prompt_id: sample.text for sample in samples}
+        if not tasks[0].is_scored:
+            return {sample.prompt_id: sample.text for sample in samples}
+
+        # A reward's form is made from the tokens, so special ones stay in the text.
+        tokenizer = load_tokenizer(folder, config.model.trust_remote_code)
+        return {sample.prompt_id: tokenizer.decode(list(sample.token_ids)) for sample in samples}
 
     return asyncio.run(generate())
 

@@ -18,7 +18,6 @@ from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.split import add_test_set
 from haloforge.jobs.preparation.tasks import keep_stored_prompts, read_all_tasks, read_tasks_for
 from haloforge.judge.tasks.prompts import name_function
-from haloforge.judge.verifiers.reward_digest import TRL_FORM
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_json_object
 from haloforge.model.project_form import apply_form, decide_form
@@ -144,9 +143,8 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
     set_name = next(iter(held_out))
     tasks = keep_stored_prompts(_take_first(held_out[set_name], max_tasks), identity)
     groups = split["groups"].get(set_name, {})
-    if has_new_reward or config.verifier.args.get(TRL_FORM):
-        cause = "the reward has changed since the run" if has_new_reward else "its answers cannot get TRL's form"
-        log.warning("the export is not compared with the run's scores, because %s", cause)
+    if has_new_reward:
+        log.warning("the export is not compared with the run's scores, because the reward has changed since the run")
         return replace(source, tasks=tasks, groups=groups)
 
     # Keep only the tasks that the selected checkpoint answered, so that both rates cover the same tasks.

@@ -203,7 +203,6 @@ def _check_inputs(
     resolved: ResolvedConfig[RaftConfig], fresh: bool, deadline: Deadline | None = None
 ) -> tuple[RaftConfig, PreparedRun, RunFolder]:
     """Read and check the inputs, and warn of what may surprise, without writing anything."""
-    from haloforge.jobs.preparation.own_verifier import warn_of_trl_form
     from haloforge.jobs.preparation.raft import check_run
     from haloforge.jobs.preparation.warnings import check_prospects, warn_of_missing_hints, warn_of_unused_settings
 
@@ -220,7 +219,6 @@ def _check_inputs(
 
     warn_of_newer_rows(resolved, config, folder, deadline)
     warn_of_unused_settings(config, prepared)
-    warn_of_trl_form(config, prepared.start.base_dir, next(iter(prepared.training.values())))
     if not folder.statistics["cycles"]:
         check_prospects(config, prepared)
         warn_of_missing_hints(config, prepared)

@@ -26,6 +26,7 @@ from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import uses_trainers_form
 from haloforge.run.loop.changed_reward import store_identity
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.update_planning import decide_update_size, keep_update_size
@@ -155,5 +156,7 @@ def _record_identity(
     folder.statistics["run"] |= {"name": folder.path.name, "set_keys": prepared.set_keys}
     folder.write_config(config.dump_for_folder())
     folder.write_json("versions.json", {**collect_versions(), "nodes": nodes})
-    prepared.make_curriculum(config, folder).store_schedule()
+    curriculum = prepared.make_curriculum(config, folder)
+    curriculum.store_schedule()
+    folder.statistics["run"]["trainers_form"] = uses_trainers_form(curriculum.leader.statistics)
     store_identity(folder, identity)

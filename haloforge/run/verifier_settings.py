@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import partial
+from functools import cache, partial
 from typing import Any
 
 from haloforge.config import RaftConfig, VerifierBlock
@@ -12,7 +12,7 @@ from haloforge.core.records import Sample, TrlCompletion
 from haloforge.judge.verdicts import Fingerprints
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verifiers.custom import names_users_own
-from haloforge.judge.verifiers.reward_digest import TRL_FORM, digest_reward, read_named_digest
+from haloforge.judge.verifiers.reward_digest import digest_reward, read_named_digest
 from haloforge.model.rendering import load_tokenizer
 from haloforge.model.trl_form import decode_as_trl
 
@@ -55,11 +55,10 @@ def read_stored_digest(identity: Mapping[str, Any]) -> str | None:
     return identity.get("reward_digest") or read_named_digest(identity.get("verifier", {}).get("type", ""))
 
 
-def load_trl_decoder(config: RaftConfig, model_dir: str) -> Callable[[Sample], TrlCompletion] | None:
-    """Return what gives a sample TRL's form, or None unless `verifier.args.trl_form` asks for that."""
-    if not config.verifier.args.get(TRL_FORM):
-        return None
-    return partial(decode_as_trl, load_tokenizer(model_dir, config.model.trust_remote_code, config.model.template))
+def load_trl_decoder(config: RaftConfig, model_dir: str) -> Callable[[Sample], TrlCompletion]:
+    """Return what gives a sample TRL's form. Only a reward function needs it, so the tokenizer loads on first use."""
+    get_tokenizer = cache(partial(load_tokenizer, model_dir, config.model.trust_remote_code, config.model.template))
+    return lambda sample: decode_as_trl(get_tokenizer(), sample.prompt_token_ids, sample.token_ids)
 
 
 def open_run_cache(config: RaftConfig, machines: Fingerprints) -> VerdictCache:

@@ -208,10 +208,10 @@ def test_grpo_raises_the_mean_of_reward_functions_and_logs_each_step(place):
     assert row["grad_norm"] > 0
     assert {"clipped_share", "entropy", "reward", "equal_reward_share"} <= row.keys()
 
-    # The finished run, once more with a reward that gives every answer 10 more, in TRL's form.
+    # The finished run, once more with a reward that gives every answer 10 more.
     before = statistics(place / "scored")["cycles"][0]["eval"]["heldout"]["greedy"]
     assert find_source(str(place / "scored"), None, 2, None).outcomes
     (place / "rewards.py").write_text(REWARDS.replace("-1.0 if outcome.ok else -3.0", "9.0 if outcome.ok else 7.0"))
     assert not find_source(str(place / "scored"), None, 2, None).outcomes, "an export has no scores to compare with"
-    assert "the reward has changed" in finish(command(place, "--output", "scored", "--set=verifier.args.trl_form=true"))
+    assert "the reward has changed" in finish(command(place, "--output", "scored"))
     assert statistics(place / "scored")["cycles"][0]["eval"]["heldout"]["greedy"] == pytest.approx(before + 10)

@@ -46,11 +46,6 @@ def test_an_edited_reward_is_announced_and_tried_before_anything_starts(tmp_path
     if given_as == "file":
         raft.dry_run(resolve("len(text)"))
         assert "has changed" not in caplog.text
-        values["verifier.args.trl_form"] = True
-        raft.dry_run(resolve("len(text)"))
-        assert "the reward has changed" in caplog.text
-        del values["verifier.args.trl_form"]
-        caplog.clear()
 
         with pytest.raises(BadInput, match="ZeroDivisionError"):
             raft.dry_run(resolve("1 / 0"))

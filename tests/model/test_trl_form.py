@@ -9,14 +9,18 @@ from typing import NamedTuple
 
 import pytest
 
-from haloforge.config import RaftConfig
+from haloforge.config import RaftConfig, load
+from haloforge.core.errors import BadInput
 from haloforge.core.records import SampleRequest
 from haloforge.engine.requests import RequestCodec
 from haloforge.engine.settings import EngineSettings
-from haloforge.jobs.preparation.own_verifier import warn_of_trl_form
+from haloforge.export import judging
+from haloforge.export.source import ExportSource
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers.functions import make_verifier_class
+from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.upgrading import upgrade_statistics
 from haloforge.run.loop.run import RaftRun
 from tests.support.tiny_models import build_model
 
@@ -33,7 +37,7 @@ class Case(NamedTuple):
     template: str | None = None
     """One of TRL's chat templates. Qwen3's comes with a response template."""
     own_text: str | None = None
-    """The completion that haloforge passes by default, where that differs from TRL's."""
+    """The completion of a run that began with 0.6, where that differs from TRL's."""
     own_prompt: str | None = None
     """What haloforge shows the model, where that differs on purpose."""
 
@@ -107,7 +111,7 @@ def call_in_trl(model, row, sampled, output):
     return shown[0], calls
 
 
-def call_in_haloforge(model, task, sampled, arguments):
+def call_in_haloforge(model, task, sampled, stored_run):
     """The same for haloforge: the engine's codec makes the sample, and a run's runner the answer."""
     codec = RequestCodec(EngineSettings(model))
     encoded = codec.encode(SampleRequest("1/a/0", task, cycle=1, index=0, seed=0, temperature=1, max_new_tokens=200))
@@ -116,13 +120,13 @@ def call_in_haloforge(model, task, sampled, arguments):
     sample = codec.decode(encoded, None, SimpleNamespace(outputs=[output]))
 
     folder = RunFolder(Path(model))
-    folder.statistics["run"]["base"] = model
-    config = RaftConfig.model_validate({"verifier": {"args": arguments}})
-    answer = RaftRun(config, folder, {}, {}, None, None, None).rollout_runner.make_scored_answer(sample, task)
+    folder.statistics["run"] |= {"base": model, **stored_run}
+    upgrade_statistics(folder)
+    answer = RaftRun(RaftConfig(), folder, {}, {}, None, None, None).rollout_runner.make_scored_answer(sample, task)
 
     calls = []
     for spy in make_spies(calls):
-        make_verifier_class(spy, "spy", __name__)(**arguments).score([answer] * 2)
+        make_verifier_class(spy, "spy", __name__)().score([answer] * 2)
     return codec.tokenizer.decode(encoded.prompt_ids), calls
 
 
@@ -134,7 +138,7 @@ def select_comparable(keywords):
 
 @pytest.mark.few(1)
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
-def test_a_reward_function_gets_what_it_gets_in_trl(tmp_path, caplog, case):
+def test_a_reward_function_gets_what_it_gets_in_trl(tmp_path, case):
     model = make_model(tmp_path / "model", case.template)
     row = {"prompt": case.prompt, "answer": "4"}
     task = parse_task(row, keep_unread="all")
@@ -142,16 +146,36 @@ def test_a_reward_function_gets_what_it_gets_in_trl(tmp_path, caplog, case):
     expected = [select_comparable(call) for call in trl_calls]
     assert len(expected) == 4
 
-    prompt, calls = call_in_haloforge(model, task, case.sampled, {"trl_form": True})
+    prompt, calls = call_in_haloforge(model, task, case.sampled, {})
     assert [select_comparable(call) for call in calls] == expected
     assert prompt == (f"{case.own_prompt}<|im_start|>assistant\n" if case.own_prompt else trl_prompt)
 
-    # Without the option, the completion is that of version 0.5, and the run names the option if TRL's differs.
-    _, calls = call_in_haloforge(model, task, case.sampled, {})
+    # A stored run keeps its form.
+    _, calls = call_in_haloforge(model, task, case.sampled, {"identity": {"verifier": {"args": {"trl_form": True}}}})
+    assert [select_comparable(call) for call in calls] == expected
+    _, calls = call_in_haloforge(model, task, case.sampled, {"identity": {"verifier": {"args": {}}}})
     if case.own_text:
         expected = [
             call | {"completions": [[{"role": "assistant", "content": case.own_text}]] * 2} for call in expected
         ]
     assert [select_comparable(call) for call in calls] == expected
-    warn_of_trl_form(RaftConfig(), model, task)
-    assert ("verifier.args.trl_form=true" in caplog.text) == bool(case.own_text)
+
+
+@pytest.mark.parametrize(("stored_run", "expected"), [({}, THOUGHT), ({"trainers_form": False}, f"<think>\n{THOUGHT}")])
+def test_an_export_is_scored_in_the_form_of_its_run(tmp_path, stored_run, expected):
+    reward = f"def reward(completions, **_):\n    return [c[0]['content'] == {expected!r} for c in completions]\n"
+    (tmp_path / "reward.py").write_text(reward)
+    config = RaftConfig(verifier=f"{tmp_path}/reward.py:reward")
+    folder = RunFolder(tmp_path / "run")
+    folder.statistics["run"] |= stored_run
+
+    start = StartPoint(make_model(tmp_path / "model", "deepseek_r1_distill"))
+    task = parse_task({"id": "a", "prompt": QUESTION}, keep_unread="all")
+    source = ExportSource(start, "model", config, {"a": task}, run=folder)
+    assert judging.judge_answers(source, {"a": THOUGHT + END})["a"].score == 1
+
+
+def test_the_former_switch_is_accepted_only_where_it_asks_for_the_default():
+    assert load(RaftConfig, None, {"verifier.args.trl_form": True}).verifier.args == {}
+    with pytest.raises(BadInput, match="leave out trl_form"):
+        load(RaftConfig, None, {"verifier.args.trl_form": False})

@@ -36,6 +36,7 @@ def make_run(path, generator=None, verifier=None, trainer=None, held_out=HELD_OU
     folder = RunFolder(path)
     folder.open()
     folder.statistics["run"]["base"] = str(path)
+    folder.statistics["run"]["trainers_form"] = False  # no tokenizer could decode the fake samples
     return RaftRun(
         config,
         folder,

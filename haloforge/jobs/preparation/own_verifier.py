@@ -11,10 +11,6 @@ from haloforge.core.records import INFRA_ERROR, Answer, Task
 from haloforge.jobs.preparation.tools import try_episode
 from haloforge.judge.judge import Judge
 from haloforge.judge.verifiers.custom import names_users_own
-from haloforge.judge.verifiers.functions import gets_messages
-from haloforge.judge.verifiers.reward_digest import TRL_FORM
-from haloforge.model.rendering import load_tokenizer, render_task
-from haloforge.model.trl_form import explain_difference
 from haloforge.run.verifier_settings import build_verifier_arguments
 
 log = logging.getLogger("haloforge")
@@ -45,20 +41,3 @@ def try_own_verifier(config: RaftConfig, task: Task) -> None:
     if task.is_scored:
         raise BadInput(problem)
     log.warning("%s", problem)
-
-
-def warn_of_trl_form(config: RaftConfig, base_dir: str, task: Task) -> None:
-    """Name `verifier.args.trl_form` if it is unset and would change what a reward function gets from this model."""
-    arguments = config.verifier.args
-    if not task.is_scored or TRL_FORM in arguments or config.episodes.has_tools:
-        return
-
-    tokenizer = load_tokenizer(base_dir, config.model.trust_remote_code, config.model.template)
-    prompt_ids = render_task(tokenizer, task, config.generation.system_prompt, task.form)
-    difference = explain_difference(tokenizer, prompt_ids, gets_messages(task, arguments.get("chat")))
-    if difference:
-        log.warning(
-            "your reward gets other completions than in TRL or verl: %s. If it was written for one of them, add --set "
-            "verifier.args.trl_form=true; false ends this warning",
-            difference,
-        )

@@ -239,7 +239,7 @@ def _copy_environment(attributes: Mapping[str, str]) -> _EnvironmentCopy:
 
 
 def _read_completion(answer: Answer) -> TrlCompletion:
-    """Return the answer in TRL's form if that was chosen and its tokens are known, or else haloforge's text."""
+    """Return the answer in TRL's form if its tokens are known, or else its text as it stands."""
     return answer.trl_completion or TrlCompletion(answer.text, {"role": "assistant", "content": answer.text})
 
 

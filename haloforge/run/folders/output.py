@@ -21,7 +21,7 @@ import yaml
 
 from haloforge import config as schema
 from haloforge.config import Block, ConfigLayer, RaftConfig, ResolvedConfig, SftConfig
-from haloforge.config.former_keys import rename_former_keys
+from haloforge.config.former_keys import upgrade_stored_settings
 from haloforge.config.other_names import read_environment
 from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core import files, paths
@@ -234,7 +234,7 @@ class OutputFolder:
             stored = None
         if not isinstance(stored, dict):
             raise BadInput(f"{file} is not the settings of a haloforge run; choose another --output, or move it away")
-        return rename_former_keys(stored)
+        return upgrade_stored_settings(stored)
 
     def write_config(self, config: dict[str, Any]) -> None:
         self.write_text(CONFIG_FILE, format_yaml(seal_secrets(config, keep=True)))

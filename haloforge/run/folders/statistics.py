@@ -297,6 +297,7 @@ class Statistics(TypedDict):
     split, left_out  the tasks that are held out, and those that cannot be verified
     evaluated        by set, the number of its tasks that are evaluated, where a time limit has cut it
     schedule         its learning rates and temperature (haloforge.config.schedule)
+    trainers_form    whether reward functions get an answer as TRL decodes it, or else haloforge's own text
     interval         the number of samples between two validations
     num_cycles       what the latest command trained up to; None: its deadline
     bare_references  whether references are trained on without a fence
@@ -387,6 +388,10 @@ def make_split() -> Split:
 
 def is_dropped(entry: CycleEntry) -> bool:
     return entry.get("references") == "dropped"
+
+
+def uses_trainers_form(statistics: Statistics) -> bool:
+    return bool(statistics["run"].get("trainers_form", True))
 
 
 def count_rollbacks(updates: Iterable[UpdateEntry]) -> int:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Protocol, cast
 
 from haloforge.config import RaftConfig, flatten, recipe
-from haloforge.config.former_keys import rename_former_keys
+from haloforge.config.former_keys import TRL_FORM, upgrade_stored_settings
 from haloforge.config.schedule import read_schedule_settings, resolve_schedule
 from haloforge.core.files import RowFile, format_json_line, write_text
 from haloforge.core.records import is_abstention
@@ -48,7 +48,8 @@ def upgrade_statistics(folder: Folder) -> None:
     """Give the statistics today's keys, in memory."""
     run = folder.statistics["run"]
     if "identity" in run:
-        run["identity"] = rename_former_keys(run["identity"])
+        run.setdefault("trainers_form", bool(run["identity"].get("verifier", {}).get("args", {}).get(TRL_FORM)))
+        run["identity"] = upgrade_stored_settings(run["identity"])
         if "schedule" not in run:
             run["schedule"] = _recover_schedule(run["identity"])
     if run.get("noise") is not None:

@@ -17,7 +17,7 @@ from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.progress.stages import ProgressListener
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import VALIDATION_SET, RunFolder
-from haloforge.run.folders.statistics import REWARD
+from haloforge.run.folders.statistics import REWARD, uses_trainers_form
 from haloforge.run.folders.task_excerpts import write_excerpts
 from haloforge.run.loop import resuming
 from haloforge.run.loop.answering import Answering
@@ -105,7 +105,9 @@ class RaftRun:
     def rollout_runner(self) -> RolloutRunner:
         in_flight = self.config.in_flight * max(1, len(self.engines))
         max_faults = self.config.verifiers.max_infra_errors
-        decoder = load_trl_decoder(self.config, self.folder.statistics["run"].get("base", ""))
+        decoder = None
+        if uses_trainers_form(self.folder.statistics):
+            decoder = load_trl_decoder(self.config, self.folder.statistics["run"].get("base", ""))
         return RolloutRunner(self.generator, self.verifier, self.cache, in_flight, max_faults, decoder, self.episodes)
 
     @cached_property

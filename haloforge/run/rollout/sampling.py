@@ -79,7 +79,7 @@ class RolloutRunner:
     max_faults: float
     """The share of verdicts that may be lost to verifier errors before the run stops."""
     decode_as_trl: Callable[[Sample], TrlCompletion] | None = None
-    """Present if reward functions get TRL's form of an answer."""
+    """None in a run that began when reward functions got haloforge's own text of an answer."""
     episodes: Generator | None = None
     """Present if the model has tools. It is asked in place of `generator`, which it asks for each turn."""
 
@@ -88,7 +88,8 @@ class RolloutRunner:
 
     def make_scored_answer(self, sample: Sample, task: Task) -> Answer:
         """Return a sample with all that a reward function may get of it."""
-        completion = self.decode_as_trl(sample) if self.decode_as_trl else None
+        # An episode has its messages in TRL's form already, and its tokens include the tools' results.
+        completion = self.decode_as_trl(sample) if self.decode_as_trl and not sample.episode else None
         return Answer(
             sample.text,
             task,

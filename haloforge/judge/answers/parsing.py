@@ -68,6 +68,14 @@ def parse_code(code: str, language: str) -> Node:
     return root
 
 
+def find_span(node: Node, code: str) -> tuple[int, int]:
+    """Return where a node of `parse_code(code)` starts and ends in `code`. The node itself counts bytes."""
+    if code.isascii():
+        return node.start_byte, node.end_byte
+    encoded = code.encode(errors="replace")
+    return len(encoded[: node.start_byte].decode()), len(encoded[: node.end_byte].decode())
+
+
 @cache
 def load_grammar(name: str) -> Language:
     """Load the grammar that the function "package:name" returns."""

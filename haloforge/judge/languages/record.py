@@ -6,7 +6,7 @@ so that the code is imported only when it is needed. "A function" in the fields 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pkgutil import resolve_name
 from typing import Any
@@ -124,6 +124,39 @@ class Mining:
 
 
 @dataclass(frozen=True, slots=True)
+class Stubbing:
+    """How to make stubs, which keep an answer's signatures and return constants (verifiers/stub_trial.py)."""
+
+    returns: tuple[tuple[str, tuple[str, ...]], ...]
+    """Pattern of a return type, and statements that each return another constant. TYPE stands for that type. The first
+    pattern that matches counts. Constants on which tests are least likely to crash come first."""
+    find_functions: Callable[[str], Iterable[Function]]
+    declare: Callable[[Sequence[str], str, str], str]
+    """(names, prompt, tests) → an answer with empty functions of these names, or "" if their signatures are unknown."""
+    no_body: str
+    """A statement that completes a function of any type."""
+    crash: str
+    """Pattern of a verdict's message if the tests stumbled over a constant, and did not check it."""
+    ways_to_fail: str
+    """Pattern of what tests can fail by. It decides only where no stub does."""
+    missing_name: str = ""
+    """Pattern of a verdict's message if the tests use a name that is not defined, where that is no build error."""
+
+
+@dataclass(frozen=True, slots=True)
+class Function:
+    """A function that a stub can make return early."""
+
+    name: str
+    returns: str
+    """The return type without modifiers; "" if there is none, or if the language has no types."""
+    body: tuple[int, int]
+    """The span of its statements."""
+    early_return: str = "{};"
+    """The code that is put before them, with {} for the statement that returns."""
+
+
+@dataclass(frozen=True, slots=True)
 class KnownLanguage:
     """A language that answers can be in."""
 
@@ -161,6 +194,8 @@ class KnownLanguage:
 
     assembler: str = ""
     """A function that joins an answer to its test code (answers/assemble)."""
+    stubbing: str = ""
+    """A reference to the language's `Stubbing`. Every language with test code needs one."""
     main: str = ""
     """Pattern that identifies tests of the kind append_main as being in this language."""
     test_code: str = ""

@@ -8,6 +8,7 @@ key could still forge the proof, which is why the trust level is `in_process`.
 
 from __future__ import annotations
 
+import re
 import secrets
 import shlex
 from collections.abc import Callable
@@ -51,6 +52,10 @@ class HarnessSecret:
                 return passed
         return None
 
+    def remove_proof(self, stdout: bytes, passed: int) -> bytes:
+        """Return the output without the proof's line, which may interrupt what the tests have left in a buffer."""
+        return re.sub(rb"\n0*%b.*\n" % self.answer(passed), b"", stdout)
+
 
 @dataclass(frozen=True, slots=True)
 class HarnessReport:
@@ -63,6 +68,8 @@ class HarnessReport:
     """The name of the first test that failed or did not end, if the harness knows names."""
     message: bytes = b""
     """What was printed during that test."""
+    reached: frozenset[int] = frozenset()
+    """The numbers of the parts of the tests that ran, if the harness knows that an answer can skip some."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +105,8 @@ class HarnessProgram:
     framework: FrameworkCode | None = None
     read_report: Callable[[bytes], HarnessReport] | None = None
     """Reads the program's output, if only the run tells how many tests there are."""
+    last_line: bytes = b""
+    """What the test runner itself prints after a pass."""
 
 
 def parse_test_arguments(cmd: str, *runner: str) -> list[str]:

@@ -43,8 +43,10 @@ from haloforge.judge.verifiers.limits import (
     compute_wall_limit_s,
     retry_if_idle,
 )
+from haloforge.judge.verifiers.once import OncePerKey
 from haloforge.judge.verifiers.projects.verifier import ProjectVerifier
 from haloforge.judge.verifiers.reference_runs import run_reference_once
+from haloforge.judge.verifiers.stub_trial import StubTrial, has_test_code
 from haloforge.judge.verifiers.toolchain import find_tool_path, has_tool, read_versions
 from haloforge.judge.verifiers.trial import Trial, assemble_answer, compare_output
 
@@ -58,6 +60,7 @@ START_MARGIN = 2
 OTHER_REFERENCE_MULTIPLE = 2
 """The time limit is at least this multiple of another reference's time. It is the default of ICPC's package format."""
 _IMPORT_STATEMENT = re.compile(r"^(?:#[ \t]*include|import|using|use|package)\b|\brequire\(", re.M)
+_NONSENSE = (b"?!", b"-987654321\n")
 _SIMILAR_LANGUAGE = {"c": "cpp", "cpp": "c"}
 
 
@@ -73,13 +76,19 @@ class _Trial(Trial):
     """Extra CPU seconds per run, for the start-up of a test framework."""
     longest_case_s: float = 0.0
     """CPU seconds of the longest run."""
+    reached: frozenset[int] = frozenset()
+    """See `HarnessReport`."""
+    stderr: bytes = b""
+    """What the last run wrote there."""
 
 
 class _ReferenceRun(NamedTuple):
     cpu_s: float | None
     """CPU seconds of the reference solution's longest run; None if it does not pass."""
-    build_error: str = ""
-    """The compiler's message, if the reference solution builds alone, but not with the tests."""
+    fault: str = ""
+    """Why its failure makes the task unusable, as a phrase that follows "which has"."""
+    reached: Sequence[int] = ()
+    """The parts of the tests that ran with it, and that every answer must reach."""
 
 
 class ProgramVerifier(Verifier):
@@ -127,8 +136,9 @@ class ProgramVerifier(Verifier):
 
         self._projects = ProjectVerifier(self)
         self._lock = threading.RLock()
-        self._reference_runs: dict[tuple[str | None, ...], _ReferenceRun] = {}
-        self._reference_locks: dict[tuple[str | None, ...], threading.Lock] = {}
+        self._reference_runs: OncePerKey[_ReferenceRun] = OncePerKey()
+        self._stub_trial = StubTrial(self, self._judge_stub)
+        self._accepts_nonsense: OncePerKey[bool] = OncePerKey()
         self._startup_times: dict[str, float] = {}
         """A framework's idle tests → the CPU seconds that are allowed for its start."""
         self._needs_no_answer: dict[tuple[str, str], bool] = {}
@@ -142,8 +152,12 @@ class ProgramVerifier(Verifier):
     def judge(self, answer: Answer) -> VerifyResult:
         if answer.task.place and answer.task.language in self.rows:
             return self._projects.judge(answer)
+        return self._stub_trial.confirm(answer.task, self._tried_in_all_forms(answer).result(self.reward))
 
-        return self._tried_in_all_forms(answer).result(self.reward)
+    def _judge_stub(self, stub: Answer) -> VerifyResult:
+        """Return a verdict whose error tells a crash of the tests from a failed check, also where a harness hides it."""
+        trial = self._tried(stub)
+        return replace(trial.result(self.reward), error=make_printable(trial.stderr))
 
     def _tried_in_all_forms(self, answer: Answer) -> _Trial:
         """Try an answer, and again if a guess about its language or its need of the prompt's code broke the build."""
@@ -299,13 +313,13 @@ class ProgramVerifier(Verifier):
         return max((run.cpu_s or 0.0 for run in runs), default=0.0)
 
     def _try_reference(self, task: Task) -> _ReferenceRun:
-        """Return how the task's reference solution fares. The first thread to ask runs it, and the others wait."""
-        key = (task.id, task.reference, task.tests, task.cflags)
-        with self._reference_locks.setdefault(key, threading.Lock()):
-            if key not in self._reference_runs:
-                record = run_reference_once(self, (task,), partial(self._run_reference, task))
-                self._reference_runs[key] = _ReferenceRun(*record)
-        return self._reference_runs[key]
+        """Return how the task's reference solution fares. It runs once on each machine."""
+
+        def look_up() -> _ReferenceRun:
+            return _ReferenceRun(*run_reference_once(self, (task,), partial(self._run_reference, task)))
+
+        key = (task.id, task.reference, task.tests, task.tests_output, task.cases, task.cflags)
+        return self._reference_runs.get(key, look_up)
 
     def _run_reference(self, task: Task) -> tuple[_ReferenceRun, bool]:
         """Judge the task's reference solution. Return how it fares, and whether it passes."""
@@ -313,28 +327,25 @@ class ProgramVerifier(Verifier):
         reference_task = replace(task, reference=None, time_limit_s=task.time_limit_s or r.REFERENCE_CPU_S)
         trial = self._tried_in_all_forms(Answer(task.reference, reference_task))
         if trial.status == r.PASSED:
-            return _ReferenceRun(trial.longest_case_s), True
+            return _ReferenceRun(trial.longest_case_s, reached=sorted(trial.reached)), True
 
-        # A reference that does not build even alone is broken itself, and says nothing about the tests.
         if trial.status == r.COMPILE_ERROR and trial.harness:
             untested = replace(reference_task, language=trial.program.language, tests="", tests_kind="compile_only")
             if self._tried(Answer(task.reference, untested)).status == r.COMPILED:
-                return _ReferenceRun(None, build_error=trial.error or trial.details), False
+                fault = f"tests that cannot be built with its reference solution: {trial.error or trial.details}"
+                return _ReferenceRun(None, fault), False
 
         failure = ": ".join(filter(None, (trial.status, trial.details, trial.error)))
-        if task.reference in task.other_references:
-            _log.info("prompt %s: one of its other_references does not pass (%s)", task.id, failure)
-        else:
-            consequence = "" if task.time_limit_s else ", so the default time limit applies"
-            _log.warning("prompt %s: the reference solution does not pass (%s)%s", task.id, failure, consequence)
+        if _casts_doubt_on_tests(task, trial.status):
+            return _ReferenceRun(None, f"a reference solution that fails its own tests ({failure})"), False
+        _log.info("prompt %s: a reference solution does not pass (%s), so it sets no time limit", task.id, failure)
         return _ReferenceRun(None), False
 
-    def _explain_unbuildable(self, task: Task, language: Language) -> str:
-        """Return why the task's test code does not build even with its reference solution, or ""."""
-        if not task.reference or task.tests_kind not in language.kinds or not all(map(has_tool, language.tools)):
+    def _explain_failing_reference(self, task: Task, language: Language) -> str:
+        """Return why the task's tests are of no use, if its reference solution shows that; else ""."""
+        if not task.reference or not task.has_checks or not all(map(has_tool, language.tools)):
             return ""
-        error = self._try_reference(task).build_error
-        return f"tests that cannot be built with its reference solution: {error}" if error else ""
+        return self._try_reference(task).fault
 
     def check(self, prompts: Sequence[Task]) -> None:
         refuse_answers(self.name, prompts)
@@ -344,11 +355,9 @@ class ProgramVerifier(Verifier):
         with ThreadPoolExecutor(self.max_workers) as pool:  # build the checkers in parallel; `refusal` reuses them
             list(pool.map(lambda checker: checkers.explain_refusal(checker, self.box, self.mounts), task_checkers))
 
-        with_reference = [
-            task for task in prompts if task.reference and task.tests_kind not in ("stdio", "compile_only")
-        ]
-        with ThreadPoolExecutor(self.max_workers) as pool:  # likewise, run the references of test code
-            list(log_progress(pool.map(self._explain_unfit, with_reference), "ran the references of", "tasks"))
+        to_try = [task for task in prompts if task.reference or has_test_code(task) or self.checker(task)]
+        with ThreadPoolExecutor(self.max_workers) as pool:  # likewise, run references and stubs
+            list(log_progress(pool.map(self._explain_unfit, to_try), "tried the tests of", "tasks"))
 
         for task in prompts:
             if reason := self._explain_unfit(task):
@@ -363,6 +372,8 @@ class ProgramVerifier(Verifier):
 
         for language, row in rows.items():
             reason = self.refusal(task, row) or self._explain_untestable(task, language, row)
+            if not reason and all(map(has_tool, row.tools)):
+                reason = self._stub_trial.explain_unusable(task, language)
             if reason:
                 return f"verifier {self.name} cannot judge prompt {quote_text(task.id)}, which has {reason}"
 
@@ -401,12 +412,12 @@ class ProgramVerifier(Verifier):
         if task.cflags and (has_no_compiler or task.tests_kind in language.ignores_cflags):
             return f"cflags, which no compiler gets with tests_kind {task.tests_kind} in {language.name}: remove them"
 
-        cases = self.cases(task) or ()
+        cases = tuple(self.cases(task) or ())
         if self.check_only and (task.has_checks or cases):
             return "tests, but check_only runs none: leave check_only out, or remove the tests"
         task, reason = self._find_answers_file(task)
         reason = reason or self.builder.explain_lacking(self.box, language, task)
-        reason = reason or self._explain_unbuildable(task, language)
+        reason = reason or self._explain_failing_reference(task, language)
         if reason:
             return reason
 
@@ -419,7 +430,22 @@ class ProgramVerifier(Verifier):
                     return f"test cases whose {reason}"
         checker = self.checker(task)
         reason = checkers.explain_refusal(checker, self.box, self.mounts) if checker else ""
-        return f"a checker {reason}" if reason else ""
+        if reason:
+            return f"a checker {reason}"
+        key = (checker, cases, task.validator_flags)
+        if checker and cases and self._accepts_nonsense.get(key, partial(self._try_nonsense, task)):
+            return "tests that cannot fail: every case accepts an output that means nothing"
+        return ""
+
+    def _try_nonsense(self, task: Task) -> bool:
+        """Whether the task's checker accepts meaningless outputs in every case."""
+        checker = self.checker(task)
+        assert checker
+        return all(
+            checkers.run_checker(checker, case, output, task.validator_flags, self.box, self.mounts).accepted
+            for output in _NONSENSE
+            for case in self.cases(task) or ()
+        )
 
     def rule(self, task: Task) -> compare.CompareRule:
         """Return how outputs are compared where no checker decides."""
@@ -429,7 +455,8 @@ class ProgramVerifier(Verifier):
         """Return the checker that decides about outputs; None if they are only compared."""
         if task.checker:
             return task.checker
-        return checkers.REGEX_CHECKER if self.cases(task) and self.rule(task).kind == "regex" else None
+        has_outputs = self.cases(task) or task.tests_output is not None
+        return checkers.REGEX_CHECKER if has_outputs and self.rule(task).kind == "regex" else None
 
     def cases(self, task: Task) -> Sequence[Case] | None:
         """Return the stdin/stdout cases of a task; None if it has none and this verifier cannot judge without."""
@@ -508,6 +535,11 @@ class ProgramVerifier(Verifier):
                     trial.trust = "build"
                     self._record_build_failure(built, built.failed_run, trial)
 
+        if harness and built.failed_run and language.check_linking:
+            language.check_linking(
+                program, built.failed_run.stderr, partial(self.builder.lacks, self.box, language, task)
+            )
+
         # A compile error may be the toolchain's fault. If so, check the toolchain and retry once.
         if trial.status == r.COMPILE_ERROR and built.blames_the_toolchain and not again:
             check_toolchain(language, self.box, self.builder.limits)
@@ -580,11 +612,13 @@ class ProgramVerifier(Verifier):
             report = HarnessReport(trial.secret.count_passed(stdout, harness.total), harness.total)
         trial.passed = report.passed or 0
         trial.total = report.total
+        trial.reached = report.reached
 
         if status and status != r.RUNTIME_ERROR:
             trial.end(status, details)
         elif report.passed == report.total and not status:
             trial.end(r.PASSED, f"{report.passed} of {report.total} tests")
+            self._check_beyond_proof(test_sandbox, harness, stdout, trial)
         elif report.passed is not None:
             later_failure = f", but the program then failed: {details}" if report.passed == report.total else ""
             trial.end(r.TESTS_FAILED, f"{report.passed} of {report.total} tests passed{later_failure}")
@@ -594,6 +628,21 @@ class ProgramVerifier(Verifier):
         if report.failed_test and trial.status != r.PASSED:
             trial.details += f"; first failure: {make_printable(report.failed_test, 120)}"
             trial.error = make_printable(report.message) or None
+
+    def _check_beyond_proof(self, test_sandbox: Sandbox, harness: HarnessProgram, stdout: bytes, trial: _Trial) -> None:
+        """Fail a trial whose tests have passed, if they skipped a part, or printed other than the task states."""
+        task = trial.task
+        status = details = ""
+        if task.reference and not trial.reached.issuperset(self._try_reference(task).reached):
+            status = r.TESTS_FAILED
+            details = "a check in a callback or loop of the tests was not reached, which the reference reaches"
+        elif task.tests_output is not None:
+            printed = trial.secret.remove_proof(stdout, trial.passed).removesuffix(harness.last_line)
+            status, details = self._compared(test_sandbox, Case("", task.tests_output), printed, trial)
+
+        if status:
+            trial.end(status, details)
+            trial.passed = 0
 
     def _run_case(self, test_sandbox: Sandbox, language: Language, trial: _Trial, case: Case) -> tuple[str, str]:
         stdin = case.stdin.encode("utf-8", "surrogateescape")
@@ -654,9 +703,20 @@ class ProgramVerifier(Verifier):
 
         outcome = attempt() if trial.harness else retry_if_idle(attempt)
         status, details = classify_ending(outcome, replace(limits, cpu_s=cpu_s, memory_bytes=memory_mb * MIB))
+        trial.stderr = outcome.stderr
         if outcome.ended_by and (not trial.status or outcome.ended_by == sandbox.WALL_LIMIT):
             trial.metadata["ended_by"] = outcome.ended_by
         return status, details, outcome.stdout
+
+
+def _casts_doubt_on_tests(task: Task, status: str) -> bool:
+    """Whether a reference solution with this status suggests that right answers would fail too.
+
+    A public set is graded on all its tasks, whatever its own solutions do.
+    """
+    is_in_slow_language = status == r.TIMEOUT and task.time_limit_s and not task.names_language
+    was_not_tried = status in (r.UNKNOWN, r.NO_CODE)
+    return not (task.graded_as or task.reference in task.other_references or is_in_slow_language or was_not_tried)
 
 
 def _hide_secret(text: str, secret: str) -> str:

@@ -385,8 +385,12 @@ def find_called_names(task: Task) -> tuple[str, ...]:
 
     With these as entry points, extraction prefers the answer's module to a usage example that has a `main`.
     """
-    called = {name for text in task.files.values() for name in _ANY_CALL.findall(text)}
-    return tuple(sorted(called - _IGNORED_CALLS)[:500])
+    return tuple(list_called_names("\n".join(task.files.values()))[:500])
+
+
+def list_called_names(code: str) -> list[str]:
+    """Return the names of the functions and methods that code calls, sorted."""
+    return sorted(set(_ANY_CALL.findall(code)) - _IGNORED_CALLS)
 
 
 def add_prompt_declarations(code: str, prompt: str, name: str, tests: str, language: str) -> str:

@@ -64,6 +64,7 @@ RECORDS = (
         ),
         out_of_memory=r"System\.OutOfMemoryException",
         assembler="assemble:assemble",
+        stubbing="stubs:STUBBING",
         main=r"\bstatic\s+(?:async\s+)?(?:void|int|Task(?:<int>)?)\s+Main\s*\(",
         tests_to_ask_for="a `static void Main()` in a class of its own, which throws an exception if something is "
         "wrong",

@@ -4,15 +4,18 @@ A guard member is inserted between the answer and the tests, so that a construct
 cannot extend to the tests. The guard also lists the framework types and extension methods that the tests use, and the
 run fails if the answer defines one of them.
 
+`a.Equals(b)` in the tests compares the contents of collections, also within tuples.
+
 Not detected: an answer that returns a type of its own with a rigged comparison.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 
 from haloforge.judge.answers.assemble import Program
-from haloforge.judge.answers.lexing import count_open_braces, mask_literals, replace_spans
+from haloforge.judge.answers.lexing import count_open_braces, find_closing_bracket, mask_literals, replace_spans
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
 MAIN_PATTERN = re.compile(r"\bstatic\b[^;{}()=]{0,200}?\b(Main)\s*\(")
@@ -20,6 +23,8 @@ _ASSERT = re.compile(
     r"(?<![\w.])(?:(?:global\s*::\s*)?System\s*\.\s*Diagnostics\s*\.\s*)?(?:Debug|Trace)\s*\.\s*Assert\b"
 )
 _EXIT = re.compile(r"(?<![\w.])(?:(?:global\s*::\s*)?System\s*\.\s*)?Environment\s*\.\s*Exit\s*\(")
+_EQUALS = re.compile(r"(?<!\bbase)\.\s*(Equals)\s*\(")
+_BRACKETED = re.compile(r"\([^()]*\)|\{[^{}]*\}|\[[^\[\]]*\]|<[^<>()]*>")
 _FRAMEWORK_TYPES = {
     **{rf"{name}\s*\.": name for name in ("Array", "Convert", "Enumerable", "Environment", "Math", "String", "Tuple")},
     r"new\s+Exception\s*\(": "Exception",
@@ -51,7 +56,9 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     edits = [(*match.span(), "Assert") for match in _ASSERT.finditer(mask)]
     # Exit takes a key, so an answer that finds the method by reflection cannot use it to report a pass.
     edits += [(*match.span(), f"Exit({secret.failure_key}UL, ") for match in _EXIT.finditer(mask)]
-    tests = replace_spans(tests, ((at, to, f"global::{secret.name}.{ours}") for at, to, ours in edits))
+    edits = [(start, end, f"global::{secret.name}.{ours}") for start, end, ours in edits]
+    edits += [(*call.span(1), f"{secret.name}equals") for call in _find_equals_calls(mask)]
+    tests = replace_spans(tests, edits)
 
     # The tests may begin by closing the answer's last method. The guard then goes after that brace.
     leading_brace = re.match(r"\s*\}", mask) if count_open_braces(mask) < -1 else None
@@ -65,6 +72,16 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     for placeholder, value in values.items():
         harness_source = harness_source.replace(placeholder, str(value))
     return HarnessProgram({program.main: source, ours: harness_source}, ours, 1, harness_files=(program.main, ours))
+
+
+def _find_equals_calls(mask: str) -> Iterator[re.Match[str]]:
+    """Yield the calls `a.Equals(b)`. For two collections, that compares their identity, so no answer could pass."""
+    for call in _EQUALS.finditer(mask):
+        arguments = mask[call.end() : find_closing_bracket(mask, call.end() - 1, len(mask))]
+        while (outermost := _BRACKETED.sub("", arguments)) != arguments:
+            arguments = outermost
+        if "," not in arguments:
+            yield call
 
 
 def _write_guard_member(mask: str, secret: HarnessSecret, in_class: bool) -> str:
@@ -90,6 +107,57 @@ _HARNESS = """static class NAME
     internal static void Assert(bool good, string message)
     {
         if (!good) throw new global::System.Exception("assertion failed: " + message);
+    }
+
+    internal static bool NAMEequals<T>(this T a, T b)
+    {
+        if (IsContainer(a)) return Same(a, b);
+        return global::System.Collections.Generic.EqualityComparer<T>.Default.Equals(a, b);
+    }
+
+    internal static bool NAMEequals(this object a, object b) { return Same(a, b); }
+
+    static bool IsContainer(object a)
+    {
+        if (a == null) throw new global::System.NullReferenceException();
+        if (a is string || a.GetType().Assembly == typeof(NAME).Assembly && !(a is global::System.Array)) return false;
+        return a is global::System.Collections.IEnumerable || a is global::System.Collections.IStructuralEquatable;
+    }
+
+    class Comparer : global::System.Collections.IEqualityComparer
+    {
+        public new bool Equals(object a, object b) { return a == null ? b == null : Same(a, b); }
+        public int GetHashCode(object a) { return 0; }
+    }
+
+    static global::System.Collections.ArrayList Items(object collection)
+    {
+        var items = new global::System.Collections.ArrayList();
+        foreach (object item in (global::System.Collections.IEnumerable)collection) items.Add(item);
+        return items;
+    }
+
+    static bool Same(object a, object b)
+    {
+        if (!IsContainer(a) || b == null || a.GetType() != b.GetType()) return a.Equals(b);
+        var comparer = new Comparer();
+        if (!(a is global::System.Collections.IEnumerable))
+            return ((global::System.Collections.IStructuralEquatable)a).Equals(b, comparer);
+        var left = Items(a);
+        var right = Items(b);
+        if (left.Count != right.Count) return false;
+        if (a is global::System.Collections.IDictionary)
+        {
+            var first = (global::System.Collections.IDictionary)a;
+            var second = (global::System.Collections.IDictionary)b;
+            foreach (object key in first.Keys)
+                if (!second.Contains(key) || !comparer.Equals(first[key], second[key])) return false;
+            return true;
+        }
+        bool isSet = a.GetType().Name == "HashSet`1";
+        for (int i = 0; i < left.Count; i++)
+            if (isSet ? !right.Contains(left[i]) : !comparer.Equals(left[i], right[i])) return false;
+        return true;
     }
 
     static bool Extends(string name)

@@ -50,6 +50,7 @@ RECORDS = (
         family="cpp",
         tools=(KnownTool("gcc", "gcc libc6-dev", "gcc"), KnownTool("clang", "clang", "clang")),
         twice='#include <stdio.h>\nint main(void) { int n; scanf("%d", &n); printf("%d\\n", FACTOR * n); return 0; }\n',
+        stubbing="stubs:C_STUBBING",
         main=_C_FRAMEWORK,
         tests_to_ask_for="an `int main(void)` with `assert`s, which includes <assert.h> and does not repeat the "
         "solution",
@@ -78,6 +79,7 @@ RECORDS = (
         tools=(KnownTool("g++", "g++", "gcc-c++"), KnownTool("clang++", "clang", "clang"), *_FRAMEWORK_PACKAGES),
         twice="#include <iostream>\nint main() { int n; std::cin >> n; std::cout << FACTOR * n << std::endl; }\n",
         out_of_memory="std::bad_alloc",
+        stubbing="stubs:CPP_STUBBING",
         main=rf"\b(?:int|void|auto|signed)\s+main\s*\(|^main\s*\(|{_CPP_FRAMEWORK}",
         test_code=_CPP_FRAMEWORK,
         exclusive_tests=_CPP_FRAMEWORK,

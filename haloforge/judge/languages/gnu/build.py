@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from haloforge.judge.answers.lexing import mask_literals
-from haloforge.judge.languages.gnu import dependencies, harness
+from haloforge.judge.languages.gnu import dependencies, harness, linking
 from haloforge.judge.languages.gnu.layout import ANSWER_FOLDER
 from haloforge.judge.languages.gnu.macros import join_lines
 from haloforge.judge.languages.gnu.precompiled import find_leading_headers
@@ -191,6 +191,7 @@ def _make_language(name: str, compiler: str) -> Language:
         asks_for_warnings=asks_for_warnings,
         list_dependencies=dependencies.list_dependencies,
         find_answers_file=None if windows else dependencies.find_answers_file,
+        check_linking=linking.check_linking,
         find_framework=dependencies.find_framework_code,
         kinds=() if windows else ("append_main",),
         smallest="int main(void) { return 0; }\n",

@@ -21,6 +21,7 @@ from haloforge.judge.answers.lexing import (
 from haloforge.judge.languages.gnu import comparisons, macros
 from haloforge.judge.languages.gnu.framework_code import find_framework, remove_framework, write_framework_code
 from haloforge.judge.languages.gnu.frameworks.record import Framework
+from haloforge.judge.languages.gnu.includes import list_includes
 from haloforge.judge.languages.gnu.layout import Layout, lay_out
 from haloforge.judge.languages.gnu.report import EVENT_MARK, PLANNED_UNIT, read_report
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
@@ -88,13 +89,15 @@ def _prepare_framework_tests(program: Program, framework: Framework) -> str:
     """Return the tests without the framework's header, and with a main. Raises UnsupportedTests."""
     if program.language == "c" and not framework.works_in_c:
         raise UnsupportedTests(f'{framework.name} is for C++, but the language is C; give the row "language": "cpp"')
+    included = {include.path.name for include in list_includes(program.tests)}
+    for header, remedy in framework.unsupported:
+        if header in included:
+            raise UnsupportedTests(f"{framework.name}'s {header} is not supported; {remedy}")
 
     tests = remove_framework(program.tests, framework)
     mask = mask_literals(tests, "cpp", directives=True)
     has_main = any(find_function_name(item, "cpp") == "main" for item in find_declarations(mask, "cpp"))
-    if has_main:
-        return tests
-    return f"{tests}\n;\n{framework.write_main(mask)}"  # the semicolon parts main from a macro call before it
+    return tests if has_main else framework.add_main(tests, mask)
 
 
 def _write_answer_part(program: Program, layout: Layout, framework: Framework | None) -> str:
@@ -202,6 +205,7 @@ _BEFORE_TESTS = """
 extern "C" {
 #endif
 extern long NAME_call(long, ...) __asm__("syscall");
+extern void NAME_flush_and_exit(int) __asm__("exit");
 #ifdef __cplusplus
 }
 #endif
@@ -256,6 +260,7 @@ static void NAME_end(int NAME_code) {
 }
 static void NAME_exit(int NAME_code) {
     NAME_end(NAME_code);
+    NAME_flush_and_exit(NAME_code);
     for (;;) {
         NAME_call(SYS_exit_group, NAME_code);
         __builtin_trap();

@@ -47,6 +47,7 @@ RECORDS = (
         ),
         out_of_memory=r"runtime: (?:out of memory|cannot allocate memory)",
         assembler="assemble:assemble",
+        stubbing="stubs:STUBBING",
         main=r"\bfunc\s+main\s*\(",
         tests_kinds=("go_test", "append_go_test"),
         tests_to_ask_for="functions `func TestXxx(t *testing.T)` without a package line and imports",

@@ -270,7 +270,9 @@ def _assemble_with_harness(
     commands = [go.compile(p.path, archives[p.path], p.files, flags=p.flags) for p in packages]
     commands += [go.compile("main", "main.a", [main], LINK_CONFIG), go.link("main.a")]
     harness_files = (main, "main.a", *archives.values(), *(name for name in files if name.endswith("_test.go")))
-    return HarnessProgram({**files, **go.configs(archives), main: text}, main, total, tuple(commands), harness_files)
+    all_files = {**files, **go.configs(archives), main: text}
+    last_line = b"PASS\n" if '"testing"' in text else b""
+    return HarnessProgram(all_files, main, total, tuple(commands), harness_files, last_line=last_line)
 
 
 _IMPORTS = '\t"flag"\n\t"os"\n\t"sync/atomic"\n\t"syscall"\n\t"testing"\n'

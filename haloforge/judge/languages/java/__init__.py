@@ -54,6 +54,7 @@ RECORDS = (
         ),
         out_of_memory=r"java\.lang\.OutOfMemoryError",
         assembler="assemble:assemble",
+        stubbing="stubs:STUBBING",
         main=r"\bstatic\s+void\s+main\s*\(\s*(?:final\s+)?String"
         r"|^[ \t]*@(?:[\w.]+\.)?(?:Parameterized|Repeated)?Test\b",
         test_code=r"\bvoid\s+main\s*\(|@(?:[\w.]+\.)?\w*Test\w*",

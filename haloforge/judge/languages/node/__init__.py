@@ -48,6 +48,7 @@ _make_record = partial(
     syntax=_SYNTAX,
     toolchains="build:TOOLCHAINS",
     assembler="assemble:assemble",
+    stubbing="stubs:STUBBING",
     test_code=r"\bassert|\bthrow\b|\bprocess\.exit|\bexpect\s*\(|\.should\b",
     function_end="\n}",
 )

@@ -30,13 +30,20 @@ const proof = (() => {
   let x = word((nonce ^ BigInt(settings.key)) + 0x9e3779b97f4a7c15n);
   x = word((x ^ (x >> 30n)) * 0xbf58476d1ce4e5b9n);
   x = word((x ^ (x >> 27n)) * 0x94d049bb133111ebn);
-  return `\n${(x ^ (x >> 31n)).toString(16).padStart(16, "0")}\n`; // no Buffer: these share their memory
+  return `\n${(x ^ (x >> 31n)).toString(16).padStart(16, "0")}`; // no Buffer: these share their memory
 })();
 
 let isDone = false;
 let hasFailed = false;
 let checks = 0;
 let waiting = 0;
+const isReached = { __proto__: null };
+let reached = ""; // the numbers of the milestones (milestones.py)
+
+function reach(milestone) {
+  if (!isReached[milestone]) reached += ` ${milestone}`;
+  isReached[milestone] = true;
+}
 
 // Nothing that exists can be replaced; new methods may be added, as some tasks ask. Locking all of it takes a tenth of
 // Node's start, so where tests are plain statements it is what they and this file name, and what is called implicitly.
@@ -104,7 +111,7 @@ function watchProcess() {
   fix(process, "emit", function (event, ...rest) {
     if (event === "uncaughtExceptionMonitor" || event === "unhandledRejection") hasFailed = true;
     if (event === "exit" && isDone && !hasFailed && !waiting && (checks || !settings.mustAssert)) {
-      writeSync(1, proof);
+      writeSync(1, `${proof}${reached}\n`);
       reallyExit(rest[0]);
     }
     return apply(emit, this, [event, ...rest]);
@@ -290,6 +297,7 @@ function makeWorldOfTests() {
   const mocksProcess = replaced.some(([owner, name]) => owner === process && name !== "exitCode");
   const modules = { __proto__: null, process: makeJest && mocksProcess ? process : ownProcess, console: ownConsole };
   const scope = { __proto__: null, ...modules, ...(settings.usesRunner || isPlain ? {} : guardTimers()) };
+  scope[settings.reach] = reach;
   for (const name of ["setTimeout", "setImmediate", "clearTimeout"])
     if (makeJest && isReplaced(globalThis, name)) delete scope[name];
   if (settings.usesAssert) {

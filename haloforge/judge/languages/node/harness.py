@@ -7,20 +7,22 @@ from __future__ import annotations
 
 import json
 import re
+from functools import partial
 
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import mask_literals
 from haloforge.judge.languages.node import jest
+from haloforge.judge.languages.node.milestones import REACH, mark_milestones
 from haloforge.judge.languages.node.modules import JEST_MODULES, convert_to_commonjs, list_packages
 from haloforge.judge.languages.node.tools import find_package_folder, read_script
-from haloforge.judge.verifiers.harness import HarnessProgram, HarnessSecret
+from haloforge.judge.verifiers.harness import HarnessProgram, HarnessReport, HarnessSecret
 
 ANSWER = "answer.js"
 FOLDERS_FILE = "folders.txt"
 """The file that tells the build which folders hold the tests' packages."""
 _NAME = re.compile(r"(?<![\w$])(?<!(?<!\.\.)\.)[A-Za-z_$][\w$]*")
 """An identifier that is not a property access. One after the spread operator `...` does count."""
-_KEYWORDS = """
+KEYWORDS = """
     arguments async await break case catch class const continue debugger default delete do else enum eval export extends
     false finally for function if implements import in instanceof interface let new null of package private protected
     public return static super switch this throw true try typeof var void while with yield
@@ -60,18 +62,20 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
         "mustAssert": bool(calls_assert) or jest.uses_our_expect(program.tests),
         "usesAssert": bool(re.search(r"(?<!console\.)\bassert\b", program.tests)),
         "usesRunner": has_runner,
+        "reach": REACH,
         "jest": is_jest and {"modules": JEST_MODULES, "aliases": jest.ALIASES, "isVitest": is_vitest},
         "replaced": _list_mocked_builtins(program.tests),
         "packages": list_packages(program.tests, whole_paths=True),
         "awaits": bool(re.search(r"\b(?:await|then|rejects|doesNotReject)\b", tests_mask)),
     }
 
+    tests = mark_milestones(program.tests, is_typed=program.language == "typescript")
     if program.language == "typescript":
-        files = {"answer.ts": program.code, "tests.ts": program.tests}
+        files = {"answer.ts": program.code, "tests.ts": tests}
     else:
         # Jest forgives undeclared variables, so its modules are strict only where tests may expect that to throw.
         are_tests_strict = is_vitest or (is_jest and "toThrow" in tests_mask)
-        files = {ANSWER: _convert(program.code, is_vitest), "tests.js": _convert(program.tests, are_tests_strict)}
+        files = {ANSWER: _convert(program.code, is_vitest), "tests.js": _convert(tests, are_tests_strict)}
     if is_jest:
         files |= {name.removeprefix("vendor/"): read_script(name) for name in _JEST_SCRIPTS}
     if folders := dict.fromkeys(filter(None, map(find_package_folder, packages))):
@@ -79,7 +83,15 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
 
     harness = f"{secret.name}.js"
     files[harness] = read_script("harness.js").replace("SETTINGS", json.dumps(settings), 1)
-    return HarnessProgram(files, harness, 1)
+    return HarnessProgram(files, harness, 1, read_report=partial(_read_report, secret))
+
+
+def _read_report(secret: HarnessSecret, stdout: bytes) -> HarnessReport:
+    """Read the milestones, which follow the proof in its line."""
+    _, proof, rest = stdout.partition(secret.answer(1))
+    if not proof:
+        return HarnessReport(None, 1)
+    return HarnessReport(1, 1, reached=frozenset(map(int, re.findall(rb"\d+", rest.partition(b"\n")[0]))))
 
 
 def _list_answer_names(program: Program, tests_mask: str, is_jest: bool) -> list[str]:
@@ -93,7 +105,7 @@ def _list_answer_names(program: Program, tests_mask: str, is_jest: bool) -> list
     asks_for_one_function = len(program.names) == 1 and program.names[0][:1].islower()
     if asks_for_one_function:
         reserved.discard(program.names[0])
-    return sorted(names - reserved - set(_KEYWORDS.split()))
+    return sorted(names - reserved - set(KEYWORDS.split()))
 
 
 def _list_mocked_builtins(tests: str) -> list[tuple[str, str]]:

@@ -40,6 +40,7 @@ RECORDS = (
         out_of_memory=r"^[\w.]*MemoryError\b",
         traceback=r"Traceback \(most recent call last\):\n(?>(?:[ \t].*\n)*)(?=\S)",
         assembler="assemble:assemble",
+        stubbing="stubs:STUBBING",
         tests_kinds=("python",),
         tests_to_ask_for="plain assert statements that call the function, without a test framework",
         humaneval_x={"tests_kind": "python"},

@@ -67,6 +67,7 @@ from haloforge.judge.verifiers.base import IdleSandboxes, Verifier, format_reaso
 from haloforge.judge.verifiers.limits import check_reference, compute_reference_limit, compute_wall_limit_s
 from haloforge.judge.verifiers.projects.verifier import NOT_SPLIT, ProjectVerifier
 from haloforge.judge.verifiers.reference_runs import run_reference_once
+from haloforge.judge.verifiers.stub_trial import StubTrial
 from haloforge.judge.verifiers.trial import assemble_answer
 
 _PACKAGE = "haloforge.judge.languages.python"
@@ -123,6 +124,7 @@ class PythonTests(Verifier):
         self._idle_sandboxes = IdleSandboxes()
         weakref.finalize(self, self._idle_sandboxes.close)
         self._projects = ProjectVerifier(self)
+        self._stub_trial = StubTrial(self, self._judge_by_tests)
         self._has_checked_packages = False
         """Whether `prepare` has seen that sandboxes can import the packages."""
         self._has_given_notice = False
@@ -134,6 +136,9 @@ class PythonTests(Verifier):
     # -- verdicts --
 
     def judge(self, answer: Answer) -> VerifyResult:
+        return self._stub_trial.confirm(answer.task, self._judge_by_tests(answer))
+
+    def _judge_by_tests(self, answer: Answer) -> VerifyResult:
         task = answer.task
         if task.place and task.language == "python":
             return self._projects.judge(answer)
@@ -307,6 +312,7 @@ class PythonTests(Verifier):
         to_plan = [task for task in prompts if task.in_process or not plans.is_plainly_usable(task, self.kind)]
         modes = self._find_modes(to_plan)
         bad = {task.id: mode.why_not for task, mode in zip(to_plan, modes, strict=True) if mode.suite is None}
+        bad |= self._stub_trial.find_unusable([task for task in prompts if task.id not in bad], "python")
         if bad:
             raise BadInput(f"verifier {self.name} cannot judge {format_reasons(bad)}")
 

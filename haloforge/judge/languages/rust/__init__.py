@@ -48,6 +48,7 @@ RECORDS = (
         ),
         out_of_memory=r"^memory allocation of \d+ bytes failed",
         assembler="assemble:assemble",
+        stubbing="stubs:STUBBING",
         main=r"\bfn\s+main\s*\(",
         tests_kinds=("append_cfg_test",),
         tests_to_ask_for="a module `#[cfg(test)] mod tests { use super::*; … }` with #[test] functions",

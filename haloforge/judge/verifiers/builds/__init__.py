@@ -154,6 +154,8 @@ class Language:
     """The tests_kinds whose build cannot take a task's compiler flags."""
     find_answers_file: Callable[[Task, Probes], Task] | None = None
     """Returns the task with the `code_path` by which its test code includes the answer. Raises UnsupportedTests."""
+    check_linking: Callable[[Program, bytes, Callable[[Dependency], bool]], None] | None = None
+    """Gets the messages of a failed build, and `Probes.lacks`. Raises UnsupportedTests if the tests are to blame."""
     find_framework: Callable[[Task], FrameworkCode | None] = lambda task: None
     """Returns the framework of a task's test code, if it must be compiled."""
 

@@ -21,8 +21,9 @@ int haloforge_run(int argc, char **argv);
 """What the harness calls in a framework's library."""
 
 
-def _call_runner(tests: str) -> str:
-    return "int main(int argc, char **argv) { return haloforge_run(argc, argv); }\n"
+def _call_runner(tests: str, mask: str) -> str:
+    # The semicolon parts main from a macro call before it.
+    return f"{tests}\n;\nint main(int argc, char **argv) {{ return haloforge_run(argc, argv); }}\n"
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +60,8 @@ class Framework:
     """The linker's flags for an installed copy."""
     link_flags: tuple[str, ...] = ()
     """The linker's flags for any copy."""
-    write_main: Callable[[str], str] = _call_runner
-    """Returns a main function for tests that have none."""
+    add_main: Callable[[str, str], str] = _call_runner
+    """Gets tests without a main function, and the same with their literals masked. Returns them with one."""
     works_in_c: bool = False
+    unsupported: tuple[tuple[str, str], ...] = ()
+    """Headers of its add-ons that the reporter cannot follow, each with what to write instead."""

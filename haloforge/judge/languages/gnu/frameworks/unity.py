@@ -50,15 +50,21 @@ _TEST_FUNCTION = re.compile(r"\bvoid\s+((?:test|spec|should)\w*)\s*\(\s*(?:void)
 """Matches the functions that Unity's own generator of runners takes for tests."""
 
 
-def _write_main(tests: str) -> str:
-    runs = "".join(f"    RUN_TEST({name});\n" for name in _TEST_FUNCTION.findall(tests))
-    return f"int main(void) {{\n    UNITY_BEGIN();\n{runs}    return UNITY_END();\n}}\n"
+def _add_main(tests: str, mask: str) -> str:
+    """Run each test that the preprocessor keeps. Where one is kept, a macro is defined that says so."""
+    functions = [*_TEST_FUNCTION.finditer(mask)]
+    for function in reversed(functions):
+        tests = f"{tests[: function.end()]}\n#define HALOFORGE_HAS_{function[1]}\n{tests[function.end() :]}"
+
+    names = dict.fromkeys(function[1] for function in functions)
+    runs = [f"#ifdef HALOFORGE_HAS_{name}\nRUN_TEST({name});\n#endif" for name in names]
+    return "\n".join([tests, ";", "int main(void) {", "UNITY_BEGIN();", *runs, "return UNITY_END();", "}\n"])
 
 
 FRAMEWORKS = (
     Framework(
         name="Unity",
-        header=r"(?:[\w./-]*/)?unity\.h",
+        header=r"(?:[\w./-]*/)?unity(?:_fixture)?\.h",
         system_header="unity/unity.h",
         package=KnownTool("unity", page="https://github.com/ThrowTheSwitch/Unity (its folder src)"),
         macros=r"UNITY_\w+|TEST_(?:ASSERT|FAIL|PASS|IGNORE|ABORT|PROTECT)\w*|RUN_TEST",
@@ -68,7 +74,8 @@ FRAMEWORKS = (
         declarations=_DECLARATIONS,
         settings=r"UNITY_\w+",
         files=("unity.h", "unity_internals.h", "unity_config.h", "unity.c"),
-        write_main=_write_main,
+        add_main=_add_main,
         works_in_c=True,
+        unsupported=(("unity_fixture.h", "include unity.h, and write each TEST as a function test_…(void)"),),
     ),
 )

@@ -1,0 +1,156 @@
+"""Finds test code that cannot reject an answer, such as tests that only print "FAIL". Such tests pass no answer.
+
+The tests are run on stubs, which keep an answer's signatures and return constants (answers/stubs.py). One stub that a
+check rejects shows that the tests can fail. A stub that does not build, or on which the tests crash, shows nothing.
+
+The signatures come from the task's reference, or else from its prompt, so a run can refuse the task before it starts.
+If that decides nothing, they come from an answer that has passed. Only where no stub decides is the tests' text
+searched for a way to fail.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from haloforge.core import records as r
+from haloforge.core.records import Answer, Task, VerifyResult
+from haloforge.judge.answers.assemble import find_entry_points
+from haloforge.judge.answers.assemble.parts import list_called_names
+from haloforge.judge.answers.lexing import find_identifiers, mask_literals
+from haloforge.judge.answers.stubs import Stubs, find_stubbing, write_stubs
+from haloforge.judge.languages.record import Stubbing
+from haloforge.judge.tasks.files import log_progress
+from haloforge.judge.verifiers.base import Verifier
+from haloforge.judge.verifiers.builds import find_begun_code
+from haloforge.judge.verifiers.once import OncePerKey
+from haloforge.judge.verifiers.reference_runs import run_reference_once
+from haloforge.judge.verifiers.trial import assemble_answer
+
+CANNOT_FAIL = (
+    "tests that cannot fail, not even for functions that only return constants. Let them assert, or exit with an error "
+    'code; if they print their results, state the right ones in "expected_output"'
+)
+_INCLUDE = re.compile(r"^[ \t]*#[ \t]*include.*", re.M)
+
+
+class _Finding(NamedTuple):
+    can_fail: bool | None = None
+    """None if no stub has decided it."""
+    fault: str = ""
+    """Why no answer can be judged at all, if a stub has shown that."""
+
+
+class StubTrial:
+    """Tries the tests of one verifier's tasks on stubs, once for each task. Thread-safe."""
+
+    def __init__(self, verifier: Verifier, judge: Callable[[Answer], VerifyResult]) -> None:
+        """`judge` gives the verifier's verdict without this trial."""
+        self._verifier = verifier
+        self._judge = judge
+        self._findings: OncePerKey[_Finding] = OncePerKey()
+
+    def explain_unusable(self, task: Task, language: str) -> str:
+        """Return why the task's tests pass no answer, as a phrase that follows "which has"; "" if nothing shows it."""
+        stubbing = find_stubbing(language)
+        if not stubbing or not has_test_code(task):
+            return ""
+        finding = self._try_task(task, language, stubbing)
+        return finding.fault or ("" if _can_fail(finding, task, language, stubbing) else CANNOT_FAIL)
+
+    def find_unusable(self, tasks: Sequence[Task], language: str) -> dict[str, str]:
+        """Try the tasks in parallel. Return id → reason for those whose tests pass no answer."""
+        with ThreadPoolExecutor(self._verifier.max_workers) as pool:
+            reasons = pool.map(partial(self.explain_unusable, language=language), tasks)
+            found = zip(tasks, log_progress(reasons, "tried the tests of", "tasks"), strict=True)
+            return {task.id: f"it has {reason}" for task, reason in found if reason}
+
+    def confirm(self, task: Task, result: VerifyResult) -> VerifyResult:
+        """Return the verdict, or `unknown` if it is a pass by tests that cannot fail."""
+        language = result.metadata.get("language", "")
+        stubbing = find_stubbing(language)
+        if result.status != r.PASSED or not stubbing or not has_test_code(task):
+            return result
+
+        finding = self._try_task(task, language, stubbing)
+        if finding.can_fail is None:
+            finding = self._try_answer(result.code, task, language, stubbing)
+        if _can_fail(finding, task, language, stubbing):
+            return result
+        return replace(
+            result, success=False, reward=None, status=r.UNKNOWN, passed=0, details=f"the task has {CANNOT_FAIL}"
+        )
+
+    def _try_task(self, task: Task, language: str, stubbing: Stubbing) -> _Finding:
+        """Try stubs of the task's reference, or of what its prompt asks for. Each machine does so only once."""
+
+        def run() -> tuple[_Finding, bool]:
+            text = task.reference or _write_empty_answer(task, language, stubbing)
+            code = assemble_answer(Answer(text, task), language).code
+            finding = self._run(write_stubs(code, _join_tests(task), language, stubbing), task, language, stubbing)
+            return finding, not finding.fault
+
+        def look_up() -> _Finding:
+            return _Finding(*run_reference_once(self._verifier, (task, language, "stubs"), run))
+
+        return self._findings.get(_identify(task, language), look_up)
+
+    def _try_answer(self, code: str, task: Task, language: str, stubbing: Stubbing) -> _Finding:
+        """Try the stubs of an answer. Answers that give the tests the same functions share one trial."""
+        stubs = write_stubs(code, _join_tests(task), language, stubbing)
+        key = (_identify(task, language), stubs.tested, stubs.are_complete, len(stubs.codes))
+        return self._findings.get(key, partial(self._run, stubs, task, language, stubbing))
+
+    def _run(self, stubs: Stubs, task: Task, language: str, stubbing: Stubbing) -> _Finding:
+        has_passed = False
+        for code in stubs.codes:
+            result = self._judge(Answer(code, replace(task, language=language), as_it_stands=True))
+            if result.status == r.UNKNOWN:
+                return _Finding(fault=result.details.removeprefix("the task has "))
+
+            message = f"{result.details} {result.error}"
+            lacks_name = stubbing.missing_name and re.search(stubbing.missing_name, message)
+            if lacks_name or result.status in (r.COMPILE_ERROR, r.NO_CODE):
+                break  # the next stub has the same signatures
+            if result.status == r.TESTS_FAILED and not re.search(stubbing.crash, message):
+                return _Finding(can_fail=True)
+            has_passed |= result.status == r.PASSED
+        return _Finding(can_fail=False if has_passed and stubs.are_complete else None)
+
+
+def has_test_code(task: Task) -> bool:
+    """Whether test code alone decides the task's verdicts. A mined task's tests were tried when it was made."""
+    is_code = task.tests_kind == "files" or (bool(task.tests) and not task.database)
+    return is_code and task.has_checks and task.tests_output is None and not task.place
+
+
+def _can_fail(finding: _Finding, task: Task, language: str, stubbing: Stubbing) -> bool:
+    if finding.can_fail is not None:
+        return finding.can_fail
+    tests = _INCLUDE.sub("", f"{find_begun_code(task, language)}\n{_join_tests(task)}")
+    return bool(re.search(stubbing.ways_to_fail, mask_literals(tests, language)))
+
+
+def _write_empty_answer(task: Task, language: str, stubbing: Stubbing) -> str:
+    """Return an answer with the functions that the prompt asks for and the tests call, but without their bodies."""
+    if find_begun_code(task, language):
+        return f"    {stubbing.no_body}\n"
+
+    tests = _join_tests(task)
+    called = list_called_names(mask_literals(tests, language))
+    in_prompt = find_identifiers(f"{task.text} {task.entry_point}")
+    names = [name for name in called if name in in_prompt] or find_entry_points(task)
+    names = names or list_called_names(task.text) or ["answer"]
+    return f"```{language}\n{stubbing.declare(names, task.text, tests)}\n```"
+
+
+def _join_tests(task: Task) -> str:
+    return "\n".join([task.tests, *(text for path, text in task.files.items() if path != task.code_path)])
+
+
+def _identify(task: Task, language: str) -> tuple[object, ...]:
+    return (language, task.text, task.tests, task.reference, task.cflags, task.cmd, *task.files.items())

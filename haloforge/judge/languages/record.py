@@ -138,7 +138,7 @@ class Stubbing:
     crash: str
     """Pattern of a verdict's message if the tests stumbled over a constant, and did not check it."""
     ways_to_fail: str
-    """Pattern of what tests can fail by. It decides only where no stub does."""
+    """Pattern of what tests can fail by. It counts only if no stub decides before the first answer."""
     missing_name: str = ""
     """Pattern of a verdict's message if the tests use a name that is not defined, where that is no build error."""
 

@@ -155,7 +155,7 @@ class ProgramVerifier(Verifier):
         return self._stub_trial.confirm(answer.task, self._tried_in_all_forms(answer).result(self.reward))
 
     def _judge_stub(self, stub: Answer) -> VerifyResult:
-        """Return a verdict whose error tells a crash of the tests from a failed check, also where a harness hides it."""
+        """Return a verdict with the run's stderr, which tells a crash of the tests from a failed check."""
         trial = self._tried(stub)
         return replace(trial.result(self.reward), error=make_printable(trial.stderr))
 

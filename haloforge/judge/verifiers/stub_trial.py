@@ -4,8 +4,7 @@ The tests are run on stubs, which keep an answer's signatures and return constan
 check rejects shows that the tests can fail. A stub that does not build, or on which the tests crash, shows nothing.
 
 The signatures come from the task's reference, or else from its prompt, so a run can refuse the task before it starts.
-If that decides nothing, they come from an answer that has passed. Only where no stub decides is the tests' text
-searched for a way to fail.
+If that decides nothing, the tests' text must show a way to fail, and the stubs of each passing answer are tried.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ CANNOT_FAIL = (
     "tests that cannot fail, not even for functions that only return constants. Let them assert, or exit with an error "
     'code; if they print their results, state the right ones in "expected_output"'
 )
-_INCLUDE = re.compile(r"^[ \t]*#[ \t]*include.*", re.M)
+_STANDARD_INCLUDE = re.compile(r"#\s*include\s*<(?:\w+(?:\.h)?|bits/.*)>")
 
 
 class _Finding(NamedTuple):
@@ -60,7 +59,8 @@ class StubTrial:
         if not stubbing or not has_test_code(task):
             return ""
         finding = self._try_task(task, language, stubbing)
-        return finding.fault or ("" if _can_fail(finding, task, language, stubbing) else CANNOT_FAIL)
+        can_fail = _has_way_to_fail(task, language, stubbing) if finding.can_fail is None else finding.can_fail
+        return finding.fault or ("" if can_fail else CANNOT_FAIL)
 
     def find_unusable(self, tasks: Sequence[Task], language: str) -> dict[str, str]:
         """Try the tasks in parallel. Return id → reason for those whose tests pass no answer."""
@@ -70,20 +70,18 @@ class StubTrial:
             return {task.id: f"it has {reason}" for task, reason in found if reason}
 
     def confirm(self, task: Task, result: VerifyResult) -> VerifyResult:
-        """Return the verdict, or `unknown` if it is a pass by tests that cannot fail."""
+        """Return the verdict, or `unknown` if the tests pass no answer. Failures would then only lower a score."""
         language = result.metadata.get("language", "")
         stubbing = find_stubbing(language)
-        if result.status != r.PASSED or not stubbing or not has_test_code(task):
+        if result.status in (*r.UNDECIDED, r.NO_CODE) or not stubbing or not has_test_code(task):
             return result
 
-        finding = self._try_task(task, language, stubbing)
-        if finding.can_fail is None:
-            finding = self._try_answer(result.code, task, language, stubbing)
-        if _can_fail(finding, task, language, stubbing):
+        reason = self.explain_unusable(task, language)
+        if not reason and result.status == r.PASSED and self._try_task(task, language, stubbing).can_fail is None:
+            reason = CANNOT_FAIL if self._try_answer(result.code, task, language, stubbing).can_fail is False else ""
+        if not reason:
             return result
-        return replace(
-            result, success=False, reward=None, status=r.UNKNOWN, passed=0, details=f"the task has {CANNOT_FAIL}"
-        )
+        return VerifyResult(False, None, f"the task has {reason}", status=r.UNKNOWN, code=result.code)
 
     def _try_task(self, task: Task, language: str, stubbing: Stubbing) -> _Finding:
         """Try stubs of the task's reference, or of what its prompt asks for. Each machine does so only once."""
@@ -128,10 +126,8 @@ def has_test_code(task: Task) -> bool:
     return is_code and task.has_checks and task.tests_output is None and not task.place
 
 
-def _can_fail(finding: _Finding, task: Task, language: str, stubbing: Stubbing) -> bool:
-    if finding.can_fail is not None:
-        return finding.can_fail
-    tests = _INCLUDE.sub("", f"{find_begun_code(task, language)}\n{_join_tests(task)}")
+def _has_way_to_fail(task: Task, language: str, stubbing: Stubbing) -> bool:
+    tests = _STANDARD_INCLUDE.sub("", f"{find_begun_code(task, language)}\n{_join_tests(task)}")
     return bool(re.search(stubbing.ways_to_fail, mask_literals(tests, language)))
 
 

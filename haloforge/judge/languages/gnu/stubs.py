@@ -34,7 +34,8 @@ _make_record = partial(
     no_body=_NO_BODY,
     crash=r"SIG(?:SEGV|BUS|FPE|ILL)|std::(?:out_of_range|bad_\w+|length_error)|free\(\)|munmap_chunk",
     ways_to_fail=r"(?i:assert)|\b(?:throw|abort|terminate|raise|__builtin_trap)\b|(?i:exit)\s*\((?!\s*(?:0|EXIT_SUCCESS)\s*\))"
-    r"|\bmain\s*\([\s\S]*\breturn\b(?!\s*\(?\s*(?:0|EXIT_SUCCESS)?\s*\)?\s*;)|\b[A-Z_]*(?:CHECK|REQUIRE|EXPECT|FAIL)\w*\s*\(",
+    r"|\bmain\s*\([\s\S]*\breturn\b(?!\s*\(?\s*(?:0|EXIT_SUCCESS)?\s*\)?\s*;)"
+    r"|\b[A-Z_]*(?:CHECK|REQUIRE|EXPECT|FAIL)\w*\s*\(|#\s*include",  # a library may exit by itself
 )
 C_STUBBING = _make_record(
     returns=(("void", ("return",)), *_POINTERS, (".+", ("return (TYPE){0}", "return (TYPE){1}"))),
@@ -45,7 +46,7 @@ CPP_STUBBING = _make_record(
         ("void", ("return",)),
         *_POINTERS,
         (r".*\bauto\b.*|.*&", ()),
-        (r"(?:std::)?(?:vector|list|deque)<.*", ("return {}", "return TYPE(1)")),
+        (r"(?:std::)?(?:vector|list|deque)<.*", ("return {}", "return TYPE(1)", "return {1}")),
         (r".*(?:<|\b[A-Z]).*", ("return {}", "return {{}}")),
         (".+", ("return {}", "return {1}")),
     ),

@@ -9,7 +9,8 @@ from haloforge.judge.answers.lexing import find_closing_bracket
 from haloforge.judge.answers.stubs import find_signatures, walk_functions
 from haloforge.judge.languages.record import Function, Stubbing
 
-_RESULT = r" (?:\([^()]*\)|(?:\[\]|\*|map\[\w+\])*(?:u?int\d*|float\d+|string|bool|byte|rune|error)\b)"
+_NUMBER = r"u?int\d*|float\d+|byte|rune"
+_RESULT = rf" (?:\([^()]*\)|(?:\[\]|\*|map\[\w+\])*(?:{_NUMBER}|string|bool|error)\b)"
 _ZEROS = "defer func() { recover() }(); panic(0)"
 """Returns zero values, whatever their types are."""
 _NO_BODY = "panic(0)"
@@ -33,8 +34,9 @@ def _declare(names: Sequence[str], prompt: str, tests: str) -> str:
 STUBBING = Stubbing(
     returns=(
         ("bool", (_ZEROS, "return true")),
-        (r"u?int\d*|float\d+|byte|rune", (_ZEROS, "return 1")),
+        (_NUMBER, (_ZEROS, "return 1")),
         ("string", (_ZEROS, 'return "x"')),
+        (rf"\[\](?:{_NUMBER})", (_ZEROS, "return TYPE{0}", "return TYPE{1}")),
         (r"\[\].*", (_ZEROS, "return make(TYPE, 1)")),
         (".*", (_ZEROS,)),
     ),

@@ -10,6 +10,7 @@ from haloforge.judge.answers.stubs import find_signatures, walk_functions
 from haloforge.judge.languages.record import Function, Stubbing
 
 _RESULT = r"\s*->\s*[&\w:' ]*?(?:[\w:]+(?:<[^\n]{1,80}>)?(?![\w:'])|\([^()]*\)|\[[^\]]*\])"
+_NUMBER = r"[iuf](?:\d+|size)"
 _DEFAULT = "Default::default()"
 _NO_BODY = "unimplemented!()"
 
@@ -32,8 +33,9 @@ STUBBING = Stubbing(
     returns=(
         ("", ("return",)),
         ("bool", ("return false", "return true")),
-        (r"[iuf](?:\d+|size)", ("return 0 as TYPE", "return 1 as TYPE")),
+        (_NUMBER, ("return 0 as TYPE", "return 1 as TYPE")),
         (r"String|&(?:'\w+ )?str", ('return "".into()', 'return "x".into()')),
+        (f"Vec<{_NUMBER}>", ("return Vec::new()", "return vec![0 as _]", "return vec![1 as _]")),
         ("Vec<.*", ("return Vec::new()", f"return vec![{_DEFAULT}]")),
         ("Option<.*", (f"return Some({_DEFAULT})", "return None")),
         (r"[\w:]*Result\b.*", (f"return Ok({_DEFAULT})", f"return Err({_DEFAULT})")),

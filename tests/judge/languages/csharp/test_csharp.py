@@ -176,3 +176,21 @@ def test_statements_outside_of_classes_are_a_program():
         "using System;\n[assembly: A]\nnamespace N { public class P { void Main() {} } }\n// static Main()\n"
     )
     assert not csharp.has_main("public delegate int F(int x);\npublic record R(int X);\nenum E { A }\n")
+
+
+@pytest.mark.few(2)
+@pytest.mark.parametrize(
+    ("type_", "right", "wrong"),
+    [
+        ("List<long>", "new List<long> { 1, 2 }", "new List<long> { 2, 1 }"),
+        ("List<int[]>", "new List<int[]> { new[] { 1 } }", "new List<int[]> { new[] { 1, 1 } }"),
+        ("Dictionary<int, int>", "new Dictionary<int, int> { { 1, 2 } }", "new Dictionary<int, int> { { 1, 3 } }"),
+        ("HashSet<int>", "new HashSet<int> { 1, 2 }", "new HashSet<int> { 1, 3 }"),
+        ("Tuple<int, int[]>", "Tuple.Create(1, new[] { 2 })", "Tuple.Create(1, new[] { 3 })"),
+        ("long", "5", "6"),
+    ],
+)
+def test_equals_in_the_tests_compares_contents(dotnet, type_, right, wrong):
+    tests = f"static void Main() {{ System.Diagnostics.Debug.Assert(Make().Equals({right})); }}\n}}"
+    answers = [inside(f"static {type_} Make() {{ return {value}; }}") for value in (right, wrong)]
+    assert [judged(dotnet, answer, tests).status for answer in answers] == ["passed", "tests_failed"]

@@ -126,3 +126,19 @@ def test_a_framework_that_cannot_be_used_is_named_before_the_run(auto, row, word
 def test_the_rows_warnings_count_for_the_answer(auto):
     task = replace(make_task("doctest"), cflags="-Wall -Werror")
     assert auto.verify(RIGHT.replace("return", "int unused; return"), task).status == "compile_error"
+
+
+@pytest.mark.long
+def test_unity_runs_only_the_tests_that_the_preprocessor_keeps(auto):
+    failing = "void test_%s(void) { TEST_ASSERT_EQUAL_INT(1, add(1, 1)); }"
+    passing = "void test_on(void) { TEST_ASSERT_EQUAL_INT(2, add(1, 1)); }"
+    task = make_task("unity", more_tests=f"#if 0\n{failing % 'off'}\n{failing % 'on'}\n#else\n{passing}\n#endif")
+    result = auto.verify(RIGHT, task)
+    assert (result.status, result.total) == ("passed", 4), result.error
+
+
+@pytest.mark.long
+def test_unitys_fixtures_are_refused_before_the_run(auto):
+    task = make_task("unity", more_tests='#include "unity_fixture.h"\nTEST_GROUP(sums);')
+    with pytest.raises(BadInput, match=r"unity_fixture\.h is not supported"):
+        auto.check([task])

@@ -60,8 +60,23 @@ def test_tests_that_do_not_build_with_the_reference_are_refused(gcc, tests, fiel
     assert gcc.verify(RIGHT, task).status == "unknown"
 
 
-def test_a_reference_that_is_broken_itself_is_named_and_the_task_stays(gcc, folder, caplog):
+def test_a_reference_that_is_broken_itself_is_named(gcc, folder):
     task = make_task(reference="int postage(int grams) { return absent; }", cflags=f"{folder}/libscale.a")
+    with pytest.raises(BadInput, match=r"(?s)reference solution that fails.*absent"):
+        gcc.check([task])
+
+
+@pytest.mark.parametrize("language", ["c", "cpp"])
+def test_tests_whose_own_library_is_not_linked_are_refused_without_a_reference(auto, language):
+    tests = '#include "tally.h"\nint main(void) { return differ(postage(3), 2); }\n'
+    task = make_task(tests, language=language, files={"tally.h": "int differ(int, int);\n"})
+    with pytest.raises(BadInput, match=r'need differ, which "tally\.h" only declares'):
+        auto.check([task])
+    assert auto.verify(RIGHT, task).status == "unknown"
+
+
+def test_an_answer_is_blamed_for_a_function_of_the_header_that_declares_its_own(gcc):
+    tests = '#include <assert.h>\n#include "mail.h"\nint main(void) { assert(postage(weigh(3)) == 5); }\n'
+    task = make_task(tests, files={"mail.h": "int postage(int);\nint weigh(int);\n"})
     gcc.check([task])
-    assert "the reference solution does not pass" in caplog.text
-    assert gcc.verify(RIGHT, task).status == "passed"
+    assert gcc.verify(RIGHT, task).status == "compile_error"

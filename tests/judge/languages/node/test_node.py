@@ -220,3 +220,26 @@ def test_rows_of_multipl_e_are_read(node):
 def test_tests_that_name_no_language_take_typescript_too(node):
     task = parse_task({"prompt": "Add.", "tests": "const assert = require('assert');\nassert.equal(add(2, 3), 5);"})
     assert node.verify(f"```ts\n{TYPED}```", task).status == "passed"
+
+
+LOAD = "function load(text, done) { if (text === null) throw new Error('no text'); %s }"
+
+
+@pytest.mark.parametrize("language", ["javascript", pytest.param("typescript", marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    ("check", "right"),
+    [
+        ('load("7", (value) => assert.strictEqual(value, 7));', "done(7);"),
+        ('function seen(value) { if (value !== 7) throw new Error("é"); }\nload("7", seen);', "done(7);"),
+        ('for (const value of load("7", null) ?? []) assert.strictEqual(value, 7);', "return [7];"),
+    ],
+)
+def test_an_answer_must_reach_the_checks_that_the_reference_reaches(node, language, check, right):
+    tests = f"assert.throws(() => load(null, null));\n{check}"
+    statuses = [judged(node, LOAD % body, tests, language, reference=LOAD % right).status for body in (right, "")]
+    assert statuses == ["passed", "tests_failed"]
+
+
+def test_a_callback_that_the_reference_never_calls_is_not_required(node):
+    tests = 'assert.throws(() => load(null));\nload("7", () => assert.fail("called"));'
+    assert judged(node, LOAD % "", tests, reference=LOAD % "return;").status == "passed"

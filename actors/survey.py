@@ -21,6 +21,7 @@ from haloforge.hardware.devices import read_memory_bytes
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
 from haloforge.judge.verifiers.custom import CustomCode, collect_code, install_code
+from haloforge.judge.verifiers.installed import LIBRARIES, describe_machine
 
 log = logging.getLogger("haloforge")
 
@@ -38,7 +39,7 @@ class SurveyedNode:
 
     @property
     def fingerprint(self) -> dict[str, Any] | None:
-        """The node's `Verifier.fingerprint`, which covers everything that can change a verdict."""
+        """The node's `describe_machine`, which covers everything that can change a verdict."""
         return self.description.get("fingerprint")
 
 
@@ -55,8 +56,8 @@ def inspect_node(
         install_code(code)
         verifier = Judge(kind, {"max_workers": 1, **arguments}).verifier
         verifier.prepare(languages)
-        fingerprint = verifier.fingerprint()
-        if self_test:
+        fingerprint = describe_machine(verifier)
+        if self_test and verifier.level:
             require_known_verdicts(languages, verifier.allow_weak)
     except MissingTool as e:
         lacks = str(e)
@@ -120,7 +121,7 @@ def warn_of_other_tools(surveyed: SurveyedNode, usual: Mapping[str, Any] | None,
     if not usual or not surveyed.fingerprint:
         return
 
-    differences = list_differences(usual, surveyed.fingerprint)
+    differences = [line for line in list_differences(usual, surveyed.fingerprint) if not line.startswith(LIBRARIES)]
     if differences:
         concerns_run = any(_concerns_run(difference, languages) for difference in differences)
         log_at_level = log.warning if concerns_run else log.debug

@@ -15,6 +15,8 @@ from haloforge.actors.calls import CALL_TIMEOUT_S, STATUS_GROUP, await_result, d
 from haloforge.actors.cluster import Node, check_code, pin_to_node
 from haloforge.core.records import Answer, VerifyResult
 from haloforge.judge.judge import Judge
+from haloforge.judge.provenance.data_files import Access
+from haloforge.judge.provenance.watching import Relay, announce
 from haloforge.judge.verifiers.custom import CustomCode, install_code
 
 NICENESS = 5
@@ -41,6 +43,7 @@ class VerifierActor:
         self._arguments = {"max_workers": 1, **arguments}
         self._name = name
         self._node = ray.util.get_node_ip_address()
+        self._relay = Relay()
 
         self._verified = 0
         self._busy_s = 0.0
@@ -58,10 +61,11 @@ class VerifierActor:
     def describe(self) -> dict[str, Any]:
         return {"level": self._judge.verifier.level} | describe_process()
 
-    def verify(self, answers: Sequence[Answer]) -> tuple[list[VerifyResult], float]:
-        """Verify answers until MAX_CALL_S is up, at least one, and return their verdicts and the seconds spent.
+    def verify(self, answers: Sequence[Answer]) -> tuple[list[VerifyResult], float, list[Access]]:
+        """Verify answers until MAX_CALL_S is up, and at least one. A reward function's batch is always scored whole.
 
-        Answers for a reward function form one batch, which is always scored whole.
+        Returns:
+            The verdicts, the seconds spent, and the files that the user's code has opened.
         """
         start = time.monotonic()
         is_scored = answers[0].task.is_scored
@@ -84,7 +88,7 @@ class VerifierActor:
         seconds = time.monotonic() - start
         self._verified += len(results)
         self._busy_s += seconds
-        return results, seconds
+        return results, seconds, self._relay.take()
 
     @ray.method(concurrency_group=STATUS_GROUP)
     def status(self) -> dict[str, Any]:
@@ -119,7 +123,9 @@ class RayVerifier:
 
     async def verify(self, answers: Sequence[Answer], call: str) -> tuple[list[VerifyResult], float]:
         pending = self._actor.verify.options(name=call).remote(answers)
-        return await await_result(pending, self.name, CALL_TIMEOUT_S)
+        results, seconds, accesses = await await_result(pending, self.name, CALL_TIMEOUT_S)
+        announce(accesses)
+        return results, seconds
 
     def kill(self) -> None:
         ray.kill(self._actor)

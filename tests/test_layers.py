@@ -18,10 +18,20 @@ from tests.support.paths import ROOT
 
 PARTS = {
     "judge": (
-        *("languages", "profiles", "code_digest"),
+        *("languages", "profiles", "code_digest", "provenance"),
         *("answers", "tasks", "sandbox", "verifiers", "tools", "verdicts", "judging", "judge"),
     ),
-    "run": ("versions", "verifier_settings", "folders", "rollout", "reports", "eligibility", "objectives", "loop"),
+    "run": (
+        "versions",
+        "verifier_settings",
+        "provenance",
+        "folders",
+        "rollout",
+        "reports",
+        "eligibility",
+        "objectives",
+        "loop",
+    ),
 }
 """The order inside the two largest rooms."""
 LIGHT_ROOMS = {"moved", "config", "processes", "progress", "hardware", "page", "jobs", "api", "commands", "raft", "sft"}

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.learning.studies import format_gain, format_rate, print_table
-from haloforge.benchmark.definition import find_samples_folder
+from haloforge.benchmark.samples_folder import find_samples_folder
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import RowFile
 from haloforge.core.records import COMPILE_ERROR, PASSED, UNDECIDED, Task, VerifyResult

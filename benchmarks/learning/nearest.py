@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from benchmarks.learning.studies import Study, format_rate, read_greedy_scores
-from haloforge.benchmark.definition import find_samples_folder
+from haloforge.benchmark.samples_folder import find_samples_folder
 from haloforge.core.files import RowFile
 from haloforge.core.records import PASSED, Task, Turn
 from haloforge.data.likeness import jaccard_similarity, list_ngrams

@@ -18,6 +18,7 @@ from typing import Any
 from haloforge.benchmark.asking import Asker
 from haloforge.benchmark.definition import Benchmark, make_judge
 from haloforge.benchmark.figures import Cost
+from haloforge.benchmark.samples_folder import REQUESTS_FILE
 from haloforge.benchmark.served_episodes import play_served_episode
 from haloforge.core.files import RowFile
 from haloforge.core.records import Answer, Sample, SampleRequest, VerifiedSample
@@ -27,13 +28,11 @@ from haloforge.judge.tools.runner import ToolRunner
 from haloforge.model.server.replies import CUT_OFF, MODELS_FAULTS, Reply
 from haloforge.model.server.workers import run_workers
 from haloforge.progress.stages import ListenerGroup, Stage
-from haloforge.run.rollout.episodes import build_tool_settings
+from haloforge.run.rollout.episodes import Played, build_tool_settings
 from haloforge.run.rollout.metrics import BusyClock
 from haloforge.run.rollout.rows import RolloutRows, count_verdict
 
 log = logging.getLogger("haloforge")
-
-REQUESTS_FILE = "requests.jsonl"
 
 
 class Collector:
@@ -104,6 +103,16 @@ class Collector:
                 await self._verify(batch, rows, stage)
         return rows.select(request_by_id)
 
+    async def ask_unrecorded(self, request: SampleRequest) -> str | None:
+        """Return the text of an answer that is neither stored nor verified. None: the server gave none."""
+        reply, _ = await self._ask(request)
+        return reply.text if _is_answer(reply) else None
+
+    async def _ask(self, request: SampleRequest) -> tuple[Reply, Played | None]:
+        if self._tools:
+            return await play_served_episode(self._asker, self._tools, request)
+        return await self._asker.ask(request), None
+
     def _list_unscored(self, ids: Iterable[str], rows: RolloutRows) -> list[list[Sample]]:
         """Group the samples of reward-function tasks by task, for each task with an unscored sample.
 
@@ -130,17 +139,13 @@ class Collector:
 
     async def _generate(self, request: SampleRequest, rows: RolloutRows, stage: Stage, prefix: str) -> Sample | None:
         stage.in_flight += 1
-        played = None
         with self.generating:
-            if self._tools:
-                reply, played = await play_served_episode(self._asker, self._tools, request)
-            else:
-                reply = await self._asker.ask(request)
+            reply, played = await self._ask(request)
         stage.in_flight -= 1
         stage.tokens += reply.tokens_out
 
         id_ = prefix + request.id
-        is_answer = reply.error in (None, *MODELS_FAULTS)
+        is_answer = _is_answer(reply)
         row = {"id": id_, **self._describe_reply(reply)}
         self.requests[id_] = row if is_answer else row | {"problem": reply.problem, "reply": reply.text}
         self._log.append(self.requests[id_])
@@ -182,6 +187,10 @@ class Collector:
 
         optional = {"thought": reply.thought, "lacks": reply.error, "details": reply.details}
         return row | {key: value for key, value in optional.items() if value}
+
+
+def _is_answer(reply: Reply) -> bool:
+    return reply.error in (None, *MODELS_FAULTS)
 
 
 def summarise_requests(

@@ -10,6 +10,7 @@ from typing import Any
 from haloforge.benchmark.forms import QUESTION_BUILDERS
 from haloforge.benchmark.results import Result, get_groups, get_problems, has_rewards
 from haloforge.core.errors import BadInput
+from haloforge.judge.provenance import UNRECORDED, Provenance
 from haloforge.run.reports.tables import format_gain
 from haloforge.stats.comparison import Comparison, compare_outcomes
 from haloforge.stats.outcomes import Outcome, make_outcomes
@@ -57,7 +58,7 @@ def compare_results(first: Result, second: Result) -> ResultDifference | None:
     Raises:
         BadInput: the user's own reward was another one for each.
     """
-    if len({first.get("reward_digest"), second.get("reward_digest")} - {None}) > 1:
+    if _have_different_rewards(first, second):
         raise BadInput(
             f"the results of {first['model_path']} and {second['model_path']} come from different rewards, so they "
             "cannot be compared; repeat the earlier one's command to score its answers again"
@@ -85,6 +86,19 @@ def compare_results(first: Result, second: Result) -> ResultDifference | None:
         won_cut_off=sum(old[id_]["greedy_cut_off"] for id_ in greedy.won) if greedy else 0,
         finished=(_rate_of_finished(old, common_ids), _rate_of_finished(new, common_ids)),
     )
+
+
+def _have_different_rewards(first: Result, second: Result) -> bool:
+    """Whether both have a reward of the user's own, and its code or its data files differ."""
+    digests = {first.get("reward_digest"), second.get("reward_digest")} - {None}
+    other_files = _get_provenance(first).data_files.list_differing_parts(_get_provenance(second).data_files)
+    return len(digests) > 1 or "reward" in other_files
+
+
+def _get_provenance(result: Result) -> Provenance:
+    """Of an earlier release's result, only the presence of tools is known."""
+    unrecorded = {"judge": UNRECORDED, "tools": {"code": UNRECORDED} if "episodes" in result else {}}
+    return Provenance.from_json(result.get("provenance", unrecorded))
 
 
 def compare_greedy(first: Result, second: Result) -> Comparison[str] | None:
@@ -143,6 +157,12 @@ def list_differing_settings(first: Result, second: Result) -> list[str]:
     are_both_served = "url" in old and "url" in new
     server_keys = ("at_once", "not_taken", "servers_limit") if are_both_served else ()
     differing = [key for key in (*COMPARED_SETTINGS, *server_keys) if old.get(key) != new.get(key)]
+
+    # The settings above name what differs in the record's other parts.
+    parts = _get_provenance(first).list_differing_parts(_get_provenance(second))
+    are_recorded = "provenance" in first and "provenance" in second
+    compared_parts = ("tools", "judge", "reward", "packages") if are_recorded else ("tools", "judge")
+    differing += [part for part in parts if part in compared_parts]
 
     forms = {describe_form(first), describe_form(second)} - {""}
     # Outside the public benchmarks our engine uses no prefill, so its prompts equal a server's chat or completion form.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import logging
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -12,47 +11,23 @@ from typing import Any
 
 from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import Question
+from haloforge.benchmark.samples_folder import SamplesFolder
+from haloforge.benchmark.samples_folder import find_samples_folder as find_samples_folder
 from haloforge.config import RaftConfig
-from haloforge.config.raft import select_episode_identity
 from haloforge.core.errors import BadInput
 from haloforge.core.ownership import is_json_with, require_own_file
 from haloforge.core.records import SampleRequest, Task, VerifiedSample
 from haloforge.engine import seeds
-from haloforge.jobs.preparation.tasks import digest_schemas, keep_stored_prompts, make_bad_rows
+from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, digest_schemas, make_bad_rows
 from haloforge.jobs.preparation.tools import offer_tools, try_episode
 from haloforge.judge.judge import Judge
+from haloforge.judge.provenance import UNRECORDED, Changes, Provenance
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row
 from haloforge.judge.verifiers import check_ready
-from haloforge.model.metadata import read_json_object
-from haloforge.run.folders import layouts
-from haloforge.run.folders.output import OutputFolder, list_named_paths
-from haloforge.run.verifier_settings import build_verifier_arguments, digest_own_reward
-
-log = logging.getLogger("haloforge")
-
-IDENTITY_FILE = layouts.BENCHMARK_SAMPLES.record
-
-
-class SamplesFolder(OutputFolder):
-    """The samples and verdicts of one result file."""
-
-    LAYOUT = layouts.BENCHMARK_SAMPLES
-
-    def require_same(self, before: Mapping[str, Any] | None, now: Mapping[str, Any]) -> None:
-        """The reward's code may differ; `store_identity` deals with that."""
-        super().require_same(before and {**before, "reward_digest": None}, now)
-
-    def store_identity(self, identity: Mapping[str, Any], reward_digest: str | None) -> None:
-        """Record the settings of the samples. If the reward was edited, first set its earlier verdicts aside."""
-        stored_digest = read_json_object(self.path / IDENTITY_FILE).get("reward_digest")
-        if stored_digest not in (None, reward_digest):
-            log.warning("the reward has changed since the last command, so the stored answers are scored again")
-            into = self.path / layouts.EARLIER_REWARDS_FOLDER / str(stored_digest)
-            into.mkdir(parents=True, exist_ok=True)
-            for file in self.path.glob("*verified.jsonl"):
-                file.replace(into / file.name)
-        self.write_json(IDENTITY_FILE, {**identity, "reward_digest": reward_digest} if reward_digest else identity)
+from haloforge.run.folders.output import list_named_paths
+from haloforge.run.provenance import describe_measurement, digest_prompt
+from haloforge.run.verifier_settings import build_verifier_arguments
 
 
 @dataclass(frozen=True)
@@ -80,25 +55,36 @@ class Benchmark:
 
     @property
     def folder(self) -> SamplesFolder:
-        return SamplesFolder(find_samples_folder(self.output))
+        return SamplesFolder(self.output)
 
     @cached_property
     def digest(self) -> str:
+        """Names the tasks among a result's settings."""
         rows = (repr(sorted(format_placeless_row(task).items())) for task in self.tasks.values())
         return hashlib.sha256("\0".join(rows).encode()).hexdigest()[:16]
 
     @cached_property
-    def reward_digest(self) -> str | None:
-        return digest_own_reward(self.config)
+    def prompt_digests(self) -> dict[str, str]:
+        return {id_: digest_prompt(task, self.config) for id_, task in self.tasks.items()}
 
-    @property
-    def tools_identity(self) -> dict[str, Any]:
-        """What tools add to the identity of the samples."""
-        return select_episode_identity(self.config) | digest_schemas(task.tool_use for task in self.tasks.values())
+    def describe(self, model: Mapping[str, Any], prompt_form: Mapping[str, Any]) -> Provenance:
+        """Return the record of what this benchmark's result depends on."""
+        return describe_measurement(self.config, self.tasks.values(), self.output, model, prompt_form)
 
-    def with_tools(self, stored_identity: Mapping[str, Any]) -> Benchmark:
+    def find_changes(self, stored: Provenance, current: Provenance) -> Changes:
+        """Return what has changed since the stored samples were made."""
+        if stored.judge != UNRECORDED:
+            return stored.find_changes(current)
+
+        # Releases up to 0.6.0 knew the tasks only as a whole. All their verdicts are outdated, whatever else is.
+        schemas_digest = digest_schemas(task.tool_use for task in self.tasks.values()).get(SCHEMAS_KEY, "")
+        prompts = current.prompts if stored.tasks == self.digest + schemas_digest else UNRECORDED
+        stored = replace(stored, prompts=prompts, tasks=current.tasks, reward=current.reward, packages=current.packages)
+        return stored.find_changes(current)
+
+    def with_tools(self) -> Benchmark:
         """Return a copy whose tasks have the functions that the model is shown. Raises BadInput or MissingTool."""
-        tasks = offer_tools(self.config, keep_stored_prompts(self.tasks, stored_identity))
+        tasks = offer_tools(self.config, self.tasks)
         try_episode(self.config, next(iter(tasks.values())), answer="")
         return replace(self, tasks=tasks)
 
@@ -137,6 +123,7 @@ class Measurement:
     """Id of a sample → what it cost."""
     unanswered: Mapping[str, str] = field(default_factory=dict)
     """Id of a sample → why the server gave no answer."""
+    provenance: Provenance = field(default_factory=Provenance)
 
 
 def make_judge(config: RaftConfig) -> Judge:
@@ -148,12 +135,7 @@ def require_own_result(result: Path, fresh: bool = False) -> None:
     if result.is_dir():
         raise BadInput(f"--output is the folder {result}; name a file for the result, such as result.json")
     require_own_file(result, lambda file: is_json_with(file, "model_path", "pass_at_k"))
-    SamplesFolder(find_samples_folder(result)).require_own(fresh)
-
-
-def find_samples_folder(result: Path) -> Path:
-    """Return the folder with a result file's samples and verdicts."""
-    return result.with_name(f"{result.stem}.samples")
+    SamplesFolder(result).require_own(fresh)
 
 
 def list_requests(benchmark: Benchmark, asked: Mapping[str, Question]) -> Iterator[SampleRequest]:

@@ -22,6 +22,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import SCORED, Answer, Sample, Task, VerifiedSample, VerifyResult, is_abstention
 from haloforge.core.secrecy import hide_secrets
 from haloforge.judge.judging import verify_answers
+from haloforge.judge.provenance.watching import record_data_files
 from haloforge.judge.tasks.answers import RowAnswer
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
@@ -60,7 +61,9 @@ def judge_answers(
     benchmark.check()
 
     start_time = time.monotonic()
-    results = judge_texts(benchmark.config, answers, quiet)
+    provenance = benchmark.describe(model={}, prompt_form={})
+    with record_data_files(provenance.data_files, save=lambda: None):
+        results = judge_texts(benchmark.config, answers, quiet)
 
     # Number each task's answers from 1, because index 0 is reserved for a greedy answer.
     counts = Counter[str]()
@@ -81,7 +84,7 @@ def judge_answers(
 
     seconds = time.monotonic() - start_time
     timing = {"generation_time": 0.0, "verification_time": seconds, "total_time": seconds}
-    return write_result(benchmark, source, Measurement(verified, timing))
+    return write_result(benchmark, source, Measurement(verified, timing, provenance=provenance))
 
 
 def collect_references(tasks: dict[str, Task]) -> list[RowAnswer]:
@@ -133,18 +136,21 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
             **measured.settings,
         },
         "versions": collect_versions(),
+        "provenance": measured.provenance.to_json(),
     }
 
     if measured.settings:
         sampling_keys = ("temperature", "top_p", "max_new_tokens", "system_prompt")
         result["settings"] |= {key: measured.settings.get(key, getattr(generation, key)) for key in sampling_keys}
         result["settings"]["seed"] = benchmark.config.seed
+    if benchmark.config.episodes.has_tools:
+        result["settings"] |= benchmark.config.episodes.model_dump(mode="json", include={"tools", "environment"})
     result["settings"] = hide_secrets(result["settings"], "")
 
     trained_ids = {*trained_on}
     unseen_tasks = {id_: task for id_, task in benchmark.tasks.items() if id_ not in trained_ids}
-    if benchmark.reward_digest:
-        result["reward_digest"] = benchmark.reward_digest
+    if "code" in measured.provenance.reward:
+        result["reward_digest"] = measured.provenance.reward["code"]
     if abstained:
         result["abstentions"] = {
             "count": len(abstained),

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import datetime
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from haloforge import config as schema
+from haloforge.benchmark.asking import CHAT_TOKENS
 from haloforge.benchmark.contamination import find_trained_tasks
-from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, SamplesFolder, list_requests
+from haloforge.benchmark.definition import Benchmark, Measurement, list_requests
 from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import Question, blank_images, build_question, end_on_token
-from haloforge.core.errors import BadInput
+from haloforge.benchmark.samples_folder import SamplesFolder
 from haloforge.core.files import RowFile
 from haloforge.core.records import SampleRequest, VerifiedSample
 from haloforge.hardware.packages import require_packages
@@ -24,10 +25,11 @@ from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.tools import require_tool_format
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
+from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.foreign_adapters import require_usable_adapter
-from haloforge.model.metadata import read_json_object
+from haloforge.model.metadata import read_context_length
 from haloforge.model.project_form import apply_form, decide_form, set_form
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.progress.listeners import ProgressFile
@@ -53,9 +55,15 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     require_usable_adapter(start, is_served=True)
 
     folder = benchmark.folder
-    stored = {} if fresh else read_json_object(folder.path / IDENTITY_FILE)
-    benchmark = benchmark.with_tools(stored)
-    config = _fit_settings(benchmark.config, start, stored)
+    stored = None if fresh else _read_provenance(folder, start)
+    is_resumed = stored is not None and "start" in stored.model
+    if stored and is_resumed and start.has_weights:
+        is_resumed = stored.model["start"] == start.digest
+    stored_form = stored.prompt_form if stored and is_resumed else {}
+
+    has_own_limit = "max_new_tokens" in benchmark.config.generation.model_fields_set
+    benchmark = benchmark.with_tools()
+    config = _fit_settings(benchmark.config, start, stored_form)
     has_project_tasks = any(task.place for task in benchmark.tasks.values())
     config = decide_form(config, start, has_project_tasks)
     benchmark = replace(benchmark, config=config, tasks=apply_form(benchmark.tasks, config))
@@ -67,19 +75,25 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     questions = {
         id_: build_question(benchmark.name, name_function(task), chat) for id_, task in benchmark.tasks.items()
     }
-    ends_on_token = stored.get("ends_on_token") if stored else True  # older samples keep their prompts
+    ends_on_token = stored_form.get("ends_on_token") if stored_form else True  # older samples keep their prompts
     if ends_on_token:
         encode = partial(tokenizer.encode, add_special_tokens=False)
         questions = {id_: end_on_token(question, encode) for id_, question in questions.items()}
     prompts, forms = zip(*questions.values(), strict=True)
     require_tool_format(config, start.base_dir, prompts[0])
     first_prompt = check_lengths(config, start.base_dir, prompts, forms)
+    if chat and not has_own_limit and not _keeps_short_limit(stored_form, config):
+        config = _allow_chat_tokens(config, start, first_prompt.longest_tokens)
+        benchmark = replace(benchmark, config=config)
     start.fetch_weights()
 
+    provenance = benchmark.describe({"start": start.digest}, _describe_prompt_form(config, ends_on_token, stored_form))
     with folder.hold(fresh):
-        benchmark = _record_identity(benchmark, start, folder, ends_on_token)
-        attempt = partial(_sample_and_verify, benchmark, start, questions, first_prompt, folder, quiet)
-        verified, blank, timing, dtype = run_with_restarts(attempt, folder.path)
+        stored = _read_provenance(folder, start)  # now the weights are there, and no other command can write
+        changes = benchmark.find_changes(stored, provenance) if stored else Changes()
+        with folder.renew(provenance, changes, benchmark.prompt_digests) as provenance:
+            attempt = partial(_sample_and_verify, benchmark, start, questions, first_prompt, folder, quiet)
+            verified, blank, timing, dtype = run_with_restarts(attempt, folder.path)
 
     reported: dict[str, Any] = {
         "dtype": dtype,
@@ -92,54 +106,65 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
 
     samples = (answer.sample for answer in verified)
     costs = {sample.id: Cost(len(sample.prompt_token_ids), len(sample.token_ids)) for sample in samples}
-    return benchmark, Measurement(verified, timing, settings=reported, blank=blank, trained_on=trained_on, costs=costs)
+    return benchmark, Measurement(verified, timing, reported, blank, trained_on, costs, provenance=provenance)
 
 
-def _fit_settings(requested: schema.RaftConfig, start: StartPoint, stored: dict[str, Any]) -> schema.RaftConfig:
-    """Fit the settings to the model. A resumed benchmark keeps those of its `stored` identity."""
+def _read_provenance(folder: SamplesFolder, start: StartPoint) -> Provenance | None:
+    """Return the record of the folder's samples, with the digest and the settings as this release writes them."""
+    stored = folder.read_provenance()
+    if stored is None or "start" not in stored.model:
+        return stored
+
+    model = dict(stored.model)
+    if start.has_weights:
+        start.renew_digest(model, "start")
+    prompt_form = schema.fill_defaults(stored.prompt_form, blocks=False)
+    if "chat_template" not in stored.prompt_form["model"]:
+        del prompt_form["model"]["chat_template"]  # its absence marks the samples of an earlier release
+    return replace(stored, model=model, prompt_form=prompt_form)
+
+
+def _fit_settings(requested: schema.RaftConfig, start: StartPoint, stored_form: Mapping[str, Any]) -> schema.RaftConfig:
+    """Fit the settings to the model. A resumed benchmark keeps those that were chosen for its samples."""
     config = fit_to_context(requested, start.base_dir)
+    if not stored_form:
+        return inherit_prompt_format(config, start)
+
     # Samples of an earlier release, which recorded no `chat_template`, keep their prompt format.
-    if not stored or "chat_template" in stored.get("model", {}):
+    if "chat_template" in stored_form["model"]:
         config = inherit_prompt_format(config, start)
+    if config.generation.project_form == "auto":
+        config = set_form(config, stored_form["generation"]["project_form"])
+    if "stop_repetition" not in requested.generation.model_fields_set:
+        config = config.with_values({"generation.stop_repetition": stored_form["generation"]["stop_repetition"]})
 
-    if "generation" in stored:
-        stored_generation = schema.fill_defaults(stored, blocks=False)["generation"]
-        if config.generation.project_form == "auto":
-            config = set_form(config, stored_generation["project_form"])
-        if "stop_repetition" not in requested.generation.model_fields_set:
-            config = config.with_values({"generation.stop_repetition": stored_generation["stop_repetition"]})
-    return config
+    template_date = datetime.date.fromisoformat(stored_form["model"]["chat_template_date"])
+    return config.with_values({"model.chat_template_date": template_date})
 
 
-def _record_identity(
-    benchmark: Benchmark, start: StartPoint, folder: SamplesFolder, ends_on_token: bool | None
-) -> Benchmark:
-    """Record the model, tasks and settings of the samples. Return the benchmark, with a resumed one's template date.
+def _keeps_short_limit(stored_form: Mapping[str, Any], config: schema.RaftConfig) -> bool:
+    """Whether the stored samples were limited by the default of `generation.max_new_tokens`, as up to release 0.6.0."""
+    return bool(stored_form) and stored_form["generation"]["max_new_tokens"] == config.generation.max_new_tokens
 
-    Raises BadInput if the folder has samples of another model, other tasks or other settings.
-    """
-    stored: dict[str, Any] = {}
-    stored_identity = None
-    if (folder.path / IDENTITY_FILE).exists():
-        stored = read_json_object(folder.path / IDENTITY_FILE)
-        if "served" in stored:
-            raise BadInput(f"{folder.path} holds a served model's answers: choose another --output, or use --fresh")
-        start.renew_digest(stored, "start")
-        stored_identity = {"start": start.digest, **schema.fill_defaults(stored, blocks=False)}
-        template_date = datetime.date.fromisoformat(stored_identity["model"]["chat_template_date"])
-        config = benchmark.config.with_values({"model.chat_template_date": template_date})
-        benchmark = replace(benchmark, config=config)
 
-    full_identity = {"start": start.digest, "tasks": benchmark.digest, **schema.select_identity(benchmark.config)}
-    identity_keys = ("start", "tasks", "model", "seed", "generation", "verifier", "limits")
-    identity = {key: full_identity[key] for key in identity_keys} | {"ends_on_token": ends_on_token}
-    identity |= benchmark.tools_identity
-    folder.require_same(stored_identity, identity)
+def _allow_chat_tokens(config: schema.RaftConfig, start: StartPoint, longest_prompt_tokens: int) -> schema.RaftConfig:
+    """Give a chat model the token limit that it has behind a server, as far as its context has room."""
+    limit = CHAT_TOKENS
+    context = config.generation.max_model_len or read_context_length(start.base_dir)
+    if context:
+        # With half of the context, the limit seldom depends on which tasks are asked.
+        limit = min(limit, context // 2, context - 1 - longest_prompt_tokens)
+    return config.with_values({"generation.max_new_tokens": max(limit, config.generation.max_new_tokens)})
 
-    if stored and "chat_template" not in stored["model"]:
-        del identity["model"]["chat_template"]  # its absence marks a folder of an earlier release
-    folder.store_identity(identity, benchmark.reward_digest)
-    return benchmark
+
+def _describe_prompt_form(
+    config: schema.RaftConfig, ends_on_token: bool | None, stored_form: Mapping[str, Any]
+) -> dict[str, Any]:
+    settings = schema.select_identity(config)
+    prompt_form = {key: settings[key] for key in ("model", "seed", "generation")} | {"ends_on_token": ends_on_token}
+    if stored_form and "chat_template" not in stored_form["model"] and not config.model.chat_template:
+        del prompt_form["model"]["chat_template"]
+    return prompt_form
 
 
 async def _sample_and_verify(

@@ -8,27 +8,27 @@ import logging
 import re
 import time
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 from typing import Any, Literal, get_args
 
 from haloforge import config as schema
 from haloforge.benchmark.asking import CHAT_TOKENS, Asker, find_fillable_gap
-from haloforge.benchmark.collector import REQUESTS_FILE, Collector, summarise_requests
-from haloforge.benchmark.definition import IDENTITY_FILE, Benchmark, Measurement, SamplesFolder, list_requests
+from haloforge.benchmark.collector import Collector, summarise_requests
+from haloforge.benchmark.definition import Benchmark, Measurement, list_requests
 from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import blank_images, build_question
-from haloforge.benchmark.results import is_same_model
+from haloforge.benchmark.samples_folder import REQUESTS_FILE, SAMPLES_FILE, SamplesFolder
+from haloforge.benchmark.served_model import compare_listings, gives_other_answers, identify_model
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
-from haloforge.core.sealing import seal_secrets
+from haloforge.core.records import SampleRequest
 from haloforge.core.secrecy import hide_secrets, note_secrets
+from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.prompts import name_function
-from haloforge.model.metadata import read_json_object
 from haloforge.model.server.address import find_key, parse_address
-from haloforge.model.server.client import MAX_LISTED_MODELS, Client, explain_stop
+from haloforge.model.server.client import Client, explain_stop
 from haloforge.model.server.quirks import LIMIT_NAMES
 from haloforge.progress.listeners import ProgressFile, closing_progress, make_terminal_listeners, ticking
 from haloforge.progress.stages import ListenerGroup
@@ -37,6 +37,8 @@ from haloforge.progress.terminal import cancel_on_sigterm
 log = logging.getLogger("haloforge")
 
 PROVIDER_AT_ONCE = 8
+MAX_UNANSWERED_SHARE = 0.5
+"""If the server gives no answer to more of the requests than this, there is no result."""
 REQUEST_SETTINGS = ("max_new_tokens", "temperature", "top_p", "stop", "system_prompt")
 """The keys of the `generation` block that are sent to a server."""
 FormName = Literal["auto", "chat", "infill", "completion"]
@@ -95,22 +97,24 @@ def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh
     benchmark.check(fresh)
     folder = benchmark.folder
     with folder.hold(fresh):
-        benchmark = benchmark.with_tools(_read_identity(folder))
-        return asyncio.run(_measure(benchmark, client, server, folder, quiet))
+        return asyncio.run(_measure(benchmark.with_tools(), client, server, folder, quiet))
 
 
 async def _measure(
     benchmark: Benchmark, client: Client, server: Server, folder: SamplesFolder, quiet: bool
 ) -> Measurement:
     config = benchmark.config
-    stored_identity = _read_identity(folder)
+    stored = _read_provenance(folder)
     start_time = time.monotonic()
 
-    # A resumed benchmark keeps the prompt form and the token limit that it started with.
-    requested_form = stored_identity.get("form", "chat") if server.form == "auto" else server.form
+    # A resumed benchmark keeps the prompt form that it started with, and the token limit of an earlier release.
+    has_samples = any(True for _ in RowFile(folder.path / SAMPLES_FILE).read())
+    is_resumed = has_samples and stored and stored.model.get("served", {}).get("model") == client.model
+    stored_form = stored.prompt_form if stored and is_resumed else {}
+    requested_form = stored_form.get("form", "chat") if server.form == "auto" else server.form
     chat = not requested_form.startswith("completion")
     has_own_limit = "max_new_tokens" in config.generation.model_fields_set
-    uses_chat_limit = chat and not has_own_limit and stored_identity.get("generous", True)
+    uses_chat_limit = chat and not has_own_limit and not _keeps_short_limit(stored_form, config)
     _warn_of_unsuited_settings(config, server, client.model, chat)
 
     at_once = server.at_once or (PROVIDER_AT_ONCE if client.address.is_encrypted else 1)
@@ -123,7 +127,7 @@ async def _measure(
         exit_stack.enter_context(closing_progress(progress))
         await exit_stack.enter_async_context(client)
         log.info("asking %s for %s", client.address, client.model)
-        served, listed_models = await _identify_model(client)
+        model, listed_models = await identify_model(client)
 
         wants_infill = requested_form != "chat" and any(map(find_fillable_gap, benchmark.tasks.values()))
         route = await client.find_infill_route() if wants_infill else None
@@ -138,21 +142,29 @@ async def _measure(
             infill_ids = {id_ for id_, (task, _) in questions.items() if find_fillable_gap(task)}
             questions = {id_: questions[id_] for id_ in sorted(questions, key=lambda id_: id_ not in infill_ids)}
 
-        request_identity = {
-            "served": served,
+        prompt_form = {
             "form": form,
             "generous": uses_chat_limit,
             "request": client.fields or None,
+            "generation": config.generation.model_dump(mode="json", include={*REQUEST_SETTINGS}),
+            "chat_template_kwargs": config.model.chat_template_kwargs,
+            "seed": config.seed,
         }
-        _require_same_run(benchmark, folder, stored_identity, request_identity)
+        provenance = benchmark.describe(model, prompt_form)
+        requests = list(list_requests(benchmark, questions))
 
+        # The record is closed after the collector, because a reward may write its files as it ends.
+        recording = await exit_stack.enter_async_context(AsyncExitStack())
         asker = Asker(client, config, is_chat=chat, infill_route=route, uses_chat_limit=uses_chat_limit)
         collector = Collector(benchmark, asker, progress, at_once, exit_stack)
+        changes = Changes()
+        if stored:
+            changes = await _find_changes(benchmark, stored, provenance, client, collector, requests)
+        provenance = recording.enter_context(folder.renew(provenance, changes, benchmark.prompt_digests))
+
         await exit_stack.enter_async_context(ticking(progress))
-        verified = await collector.collect(list_requests(benchmark, questions), "benchmark")
-        if not verified:
-            [(commonest_reason, _)] = Counter(collector.unanswered.values()).most_common(1)
-            raise explain_stop(client.address, commonest_reason)
+        verified = await collector.collect(requests, "benchmark")
+        _require_most_answers(client, collector.unanswered, len(requests))
 
         blanks = list_requests(replace(benchmark, samples=0), blank_images(questions))
         blank = await collector.collect(blanks, "white images", "blank_")
@@ -162,7 +174,7 @@ async def _measure(
     ]
     settings = {
         "url": hide_secrets(str(client.address)),
-        "served": served,
+        "served": model["served"],
         "form": form,
         **summarise_requests(request_rows, verified, at_once),
         "listed_models": listed_models or None,
@@ -180,7 +192,8 @@ async def _measure(
         "loading_time": loading_s,
     }
     costs = {row["id"]: Cost(*(row[name] for name in Cost._fields)) for row in request_rows}
-    return Measurement(verified, timing, settings, blank, costs=costs, unanswered=collector.unanswered)
+    unanswered = collector.unanswered
+    return Measurement(verified, timing, settings, blank, costs=costs, unanswered=unanswered, provenance=provenance)
 
 
 def _warn_of_unsuited_settings(config: schema.RaftConfig, server: Server, model: str, chat: bool) -> None:
@@ -193,52 +206,53 @@ def _warn_of_unsuited_settings(config: schema.RaftConfig, server: Server, model:
         log.warning("model.chat_template_kwargs has no effect with --form completion, which uses no chat template")
 
 
-async def _identify_model(client: Client) -> tuple[dict[str, Any], list[str]]:
-    """Return the model's identity, and the models that the server lists if the requested one is not among them.
-
-    Some servers answer to any name with the model that they have loaded.
-    """
-    address = client.address
-    models = await client.list_models()
-    identity: dict[str, Any] = {"host": "localhost" if address.is_local else address.host, "model": client.model}
-    names = [Path(str(model["id"])).name for model in models]
-    if len(models) == 1 and models[0].get("owned_by") == "llamacpp":
-        identity |= {"file": names[0], "bytes": (models[0].get("meta") or {}).get("size")}
-
-    is_listed = any(is_same_model(client.model, name) for name in names)
-    listed_models = [] if is_listed else names[:MAX_LISTED_MODELS]
-    if listed_models:
-        log.warning(
-            "this server does not list %s; %s may answer in its place", client.model, " or ".join(listed_models)
-        )
-    return identity, listed_models
+def _require_most_answers(client: Client, unanswered: Mapping[str, str], requested: int) -> None:
+    """Raise RunStopped if the server has refused most requests. The others would be no fair sample of the tasks."""
+    if len(unanswered) <= MAX_UNANSWERED_SHARE * requested:
+        return
+    [(commonest_reason, _)] = Counter(unanswered.values()).most_common(1)
+    if len(unanswered) < requested:
+        commonest_reason = f"no answer to {len(unanswered)} of {requested} requests, mostly: {commonest_reason}"
+    raise explain_stop(client.address, commonest_reason)
 
 
-def _read_identity(folder: SamplesFolder) -> dict[str, Any]:
-    """Return the settings of the folder's samples, or {} without samples. Raises BadInput for a local model's."""
-    if not any(True for _ in RowFile(folder.path / "samples.jsonl").read()):
-        return {}
-    identity = read_json_object(folder.path / IDENTITY_FILE)
-    if "served" not in identity:
-        raise BadInput(f"{folder.path} holds the answers of a local model: choose another --output, or use --fresh")
-    if "generous" not in identity:  # release 0.2 allowed CHAT_TOKENS only once it saw the model reasoning
-        identity["generous"] = any(row["thinks"] for row in RowFile(folder.path / REQUESTS_FILE).read())
-    return identity | schema.fill_defaults({key: identity[key] for key in ("verifier", "limits")}, blocks=False)
+def _read_provenance(folder: SamplesFolder) -> Provenance | None:
+    stored = folder.read_provenance()
+
+    # Release 0.2 allowed CHAT_TOKENS only once it saw the model reasoning.
+    if stored and "served" in stored.model and "generous" not in stored.prompt_form:
+        has_thought = any(row["thinks"] for row in RowFile(folder.path / REQUESTS_FILE).read())
+        return replace(stored, prompt_form={**stored.prompt_form, "generous": has_thought})
+    return stored
 
 
-def _require_same_run(
-    benchmark: Benchmark, folder: SamplesFolder, stored_identity: dict[str, Any], request_identity: dict[str, Any]
-) -> None:
-    """Record the settings that affect the answers. Raises BadInput if the folder has answers from other settings."""
-    config_identity = schema.select_identity(benchmark.config)
-    identity = {
-        **request_identity,
-        "tasks": benchmark.digest,
-        "generation": benchmark.config.generation.model_dump(mode="json", include={*REQUEST_SETTINGS}),
-        "chat_template_kwargs": benchmark.config.model.chat_template_kwargs,
-        **{key: config_identity[key] for key in ("seed", "verifier", "limits")},
-        **benchmark.tools_identity,
-    }
-    identity = seal_secrets(identity)
-    folder.require_same(stored_identity or None, identity)
-    folder.store_identity(identity, benchmark.reward_digest)
+def _keeps_short_limit(stored_form: Mapping[str, Any], config: schema.RaftConfig) -> bool:
+    """Whether the stored chat replies were limited by the default of `generation.max_new_tokens`."""
+    if not stored_form.get("form", "").startswith("chat") or stored_form["generous"]:
+        return False
+    return bool(stored_form["generation"]["max_new_tokens"] == config.generation.max_new_tokens)
+
+
+async def _find_changes(
+    benchmark: Benchmark,
+    stored: Provenance,
+    current: Provenance,
+    client: Client,
+    collector: Collector,
+    requests: Sequence[SampleRequest],
+) -> Changes:
+    """Return what has changed since the stored samples. To recognise the model, a few may be asked for again."""
+    folder = benchmark.folder
+    changes = benchmark.find_changes(replace(stored, model=current.model), current)
+
+    is_same_model = await compare_listings(client, stored.model, current.model)
+    if is_same_model is None:
+        outdated_tasks = folder.list_outdated_tasks(changes, benchmark.prompt_digests)
+        rows = RowFile(folder.path / SAMPLES_FILE).read()
+        texts = {row["id"]: row["completion"] for row in rows if row["prompt_id"] not in outdated_tasks}
+        answered = [(request, texts[request.id]) for request in requests if request.id in texts and not request.index]
+
+        # An answer that was cut off or timed out takes longest, and says least.
+        finished = [pair for pair in answered if "lacks" not in collector.requests.get(pair[0].id, {})]
+        is_same_model = not await gives_other_answers(collector.ask_unrecorded, finished or answered)
+    return changes if is_same_model else Changes({**changes.details, "model": []})

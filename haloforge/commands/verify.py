@@ -120,7 +120,8 @@ async def run_job(
     """Verify the answers that the output file does not have yet. Return the counts over all answers, old and new."""
     from haloforge.judge.verdicts.summary import summarise_verdict
 
-    rows = VerdictRows(paths.resolve_output(output), job.made_from) if output else None
+    file = paths.resolve_output(output) if output else None
+    rows = VerdictRows(file, job.describe(file)) if file else None
     # If the output has content, `VerdictRows` checks both it and its note file when it opens them.
     if rows is not None and not has_content(rows.path):
         require_own_file(rows.note, lambda file: is_json_with(file, "made_from"))

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
-import json
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -18,6 +16,7 @@ from haloforge.core.records import Task
 from haloforge.core.texts import detect_encoding
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.judge import Judge
+from haloforge.judge.provenance import Provenance, digest_values
 from haloforge.judge.tasks.answers import RowAnswer, UnusableRow, read_answers
 from haloforge.judge.tasks.bad_rows import BadRows, EarlyNotice
 from haloforge.judge.tasks.files import is_row_file, log_progress
@@ -25,7 +24,8 @@ from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.tasks.sources import find_source, is_hub_name
 from haloforge.judge.tasks.typed import has_fences, make_answer, open_notebook, read_cases, read_tests
 from haloforge.judge.verifiers.base import format_reasons
-from haloforge.judge.verifiers.cache_keys import POOL_SETTINGS, serialise_deciding_fields
+from haloforge.judge.verifiers.cache_keys import serialise_deciding_fields
+from haloforge.judge.verifiers.describing import describe_judging
 from haloforge.judge.verifiers.registry import is_users_own
 
 _PROSE = ("md", "markdown", "txt")
@@ -70,23 +70,22 @@ class VerifyJob:
     def has_users_verifier(self) -> bool:
         return is_users_own(self.judge.verifier)
 
-    @property
-    def made_from(self) -> dict[str, Any]:
-        """A fingerprint of the inputs and the verifier. An output file is resumed only if its fingerprint matches."""
-        digest = hashlib.sha256()
-        for answer in sorted(self.answers, key=lambda answer: answer.id):
-            # Blank `graded_as`, so that output files of releases without that field can still be resumed.
-            task = replace(answer.task, graded_as="")
-            fields = [answer.id, answer.text, answer.as_it_stands, serialise_deciding_fields(task).decode()]
-            if self.has_users_verifier and task.metadata:
-                fields.append(to_json(task.metadata, default=repr))
-            digest.update(json.dumps(fields).encode())
-        for bad in sorted(self.bad, key=lambda bad: bad.id):
-            digest.update(json.dumps([bad.id]).encode())
+    def describe(self, output: Path) -> Provenance:
+        """Return the record of what the verdicts in `output` depend on."""
+        # Many answers share a task, whose tests may have megabytes.
+        tasks = {id(answer.task): answer.task for answer in self.answers}
+        task_digests = {key: self._digest_task(task) for key, task in tasks.items()}
 
-        settings = {name: value for name, value in self.settings.items() if name not in POOL_SETTINGS}
-        json_settings = json.loads(json.dumps(settings, default=repr))
-        return {"answers": digest.hexdigest(), "verifier": self.kind, "args": json_settings}
+        rows: list[tuple[object, ...]] = [(bad.id,) for bad in self.bad]
+        rows += [
+            (answer.id, answer.text, answer.as_it_stands, task_digests[id(answer.task)]) for answer in self.answers
+        ]
+        judging = describe_judging(self.kind, self.settings, tasks.values(), output)
+        return replace(judging, tasks=digest_values(*sorted(digest_values(*row) for row in rows)))
+
+    def _digest_task(self, task: Task) -> str:
+        columns = to_json(task.metadata, default=repr) if self.has_users_verifier else ""
+        return digest_values(serialise_deciding_fields(task).decode(), columns)
 
 
 def is_single_answer(source: str) -> bool:

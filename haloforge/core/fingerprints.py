@@ -32,7 +32,7 @@ def fingerprint(folder: str | Path, counts: Callable[[Path], bool] = Path.is_fil
     """Hash the names and bytes of a folder's top-level files for which `counts` is true. The path does not matter."""
     files = sorted(filter(counts, Path(folder).iterdir()))
     with ThreadPoolExecutor(4) as pool:
-        digests = dict(zip((file.name for file in files), pool.map(_digest_file, files), strict=True))
+        digests = dict(zip((file.name for file in files), pool.map(digest_file, files), strict=True))
     return hashlib.sha256(ascii(digests).encode()).hexdigest()[:32]
 
 
@@ -53,7 +53,7 @@ def fingerprint_by_sizes(folder: Path) -> str:
     return digest.hexdigest()[:16]
 
 
-def _digest_file(file: Path) -> str:
+def digest_file(file: Path) -> str:
     cache_file = paths.home() / "cache" / "digests" / hashlib.sha256(os.fsencode(file.resolve())).hexdigest()
     with file.open("rb") as content:
         stat = os.fstat(content.fileno())

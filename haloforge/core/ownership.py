@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -113,3 +114,12 @@ def _locate_note(file: Path, command: str) -> Path:
     with file.open("rb") as content:
         digest = hashlib.file_digest(content, lambda: hashlib.sha256(command.encode())).hexdigest()
     return paths.home() / "written" / digest
+
+
+def choose_backup_path(path: Path) -> Path:
+    """Return a free name beside `path`, to which an earlier result can be moved."""
+    while True:
+        backup = path.with_name(f"{path.name}.before-{time.strftime('%Y%m%d-%H%M%S')}")
+        if not backup.exists():
+            return backup
+        time.sleep(0.2)  # the name is free again in the next second

@@ -10,8 +10,8 @@ from typing import Any
 from pydantic import BaseModel
 
 from haloforge import config as schema
-from haloforge.benchmark.definition import find_samples_folder
 from haloforge.benchmark.experiment import AFTER, BEFORE, list_cycle_models
+from haloforge.benchmark.samples_folder import find_samples_folder
 from haloforge.benchmark.steps import STEPS_FILE
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput

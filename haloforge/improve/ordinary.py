@@ -6,8 +6,8 @@ import random
 from collections.abc import Collection
 from pathlib import Path
 
-from haloforge.benchmark.definition import find_samples_folder
 from haloforge.benchmark.experiment import Experiment
+from haloforge.benchmark.samples_folder import find_samples_folder
 from haloforge.benchmark.steps import allow_failure
 from haloforge.core.files import RowFile
 from haloforge.data.files import write_rows

@@ -13,9 +13,9 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from haloforge.benchmark.definition import IDENTITY_FILE, find_samples_folder
 from haloforge.benchmark.experiment import TRAIN_STEP, Experiment, format_step_name
 from haloforge.benchmark.results import Result
+from haloforge.benchmark.samples_folder import SamplesFolder
 from haloforge.benchmark.steps import StepFailed, Steps, allow_failure
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, MissingTool, RunStopped
@@ -156,10 +156,11 @@ class Pipeline:
     def _check_start_point(self) -> None:
         """Raise BadInput if the base model changed since its evaluation, or the export would lack disk or memory."""
         start = resolve_start_point(find_model(str(self._config.start_point)))
-        identity = read_json_object(find_samples_folder(self._folder.locate_result(Measurement.START)) / IDENTITY_FILE)
-        if "start" in identity and start.has_weights:
-            start.renew_digest(identity, "start")
-            if identity["start"] != start.digest:
+        stored = SamplesFolder(self._folder.locate_result(Measurement.START)).read_provenance()
+        model = dict(stored.model) if stored else {}
+        if "start" in model and start.has_weights:
+            start.renew_digest(model, "start")
+            if model["start"] != start.digest:
                 raise BadInput(f"{self._folder.path} was begun with other weights: choose another --output")
 
         try:

@@ -8,8 +8,8 @@ from dataclasses import asdict, dataclass, replace
 from functools import cached_property
 from pathlib import Path
 
-from haloforge.benchmark.definition import find_samples_folder
 from haloforge.benchmark.experiment import Experiment
+from haloforge.benchmark.samples_folder import find_samples_folder
 from haloforge.benchmark.steps import OUT_OF_TIME, StepFailed, Steps
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline

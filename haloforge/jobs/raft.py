@@ -22,6 +22,7 @@ from haloforge.core.files import stop_on_disk_error
 from haloforge.core.launch import format_command, read_launch
 from haloforge.jobs.onward import list_set_keys, suggest_going_on, warn_of_newer_rows
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
+from haloforge.judge.provenance import Changes
 from haloforge.progress.listeners import LOG_FILE, log_to_file
 from haloforge.progress.terminal import render, show
 from haloforge.progress.time_sheet import TimeSheet
@@ -107,11 +108,11 @@ def run_job(
         log.info("run folder: %s", folder.path)
         log.info("live page: %s", format_command("haloforge", "ui", folder.path))
         with suggest_going_on(resolved, folder, deadline):
-            has_new_reward = _compare_identities(folder, config, prepared)
+            changes = _compare_with_stored_run(folder, config, prepared)
 
         curriculum = prepared.make_curriculum(config, folder)
         num_cycles = curriculum.count_cycles(deadline)
-        if forecast_s is not None or has_new_reward or not is_finished(folder, config, curriculum, num_cycles):
+        if forecast_s is not None or changes or not is_finished(folder, config, curriculum, num_cycles):
             sheet.carry_over(folder.statistics["run"].get("seconds", {}))
             run_with_restarts(attempt, folder.path)
             folder.save_seconds(sheet)
@@ -132,13 +133,14 @@ def _show_result(folder: RunFolder, control_of: Path | None) -> None:
 
 def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False, deadline: Deadline | None = None) -> None:
     """Check everything but the cluster, and print the inputs, the settings that are not defaults, and a prompt."""
-    from haloforge.run.loop.changed_reward import CHANGE_NOTICE
+    from haloforge.run.loop.remeasuring import describe_remeasuring
 
     config, prepared, folder = _check_inputs(resolved, fresh, deadline)
     folder.require_place()
     with suggest_going_on(resolved, folder, deadline):
-        if not fresh and prepared.start.has_weights and _compare_identities(folder, config, prepared):
-            log.warning("in the real run: %s", CHANGE_NOTICE)
+        can_compare = not fresh and prepared.start.has_weights
+        if can_compare and (changes := _compare_with_stored_run(folder, config, prepared)):
+            log.warning("in the real run: %s", describe_remeasuring(changes))
 
     cycles_done = sum(1 for entry in folder.statistics["cycles"] if entry["cycle"] and entry.get("complete"))
     cycles = config.raft.num_cycles or f"{config.cycles_without_deadline}, or until a deadline"
@@ -225,30 +227,41 @@ def _check_inputs(
     return config, prepared, folder
 
 
-def _compare_identities(folder: RunFolder, config: RaftConfig, prepared: PreparedRun) -> bool:
-    """Return whether the code of the stored run's reward has changed.
+def _compare_with_stored_run(folder: RunFolder, config: RaftConfig, prepared: PreparedRun) -> Changes:
+    """Return what has changed among the things that the stored run's measurements depend on.
 
     Raises:
-        BadInput: anything else has, so the folder holds another run. The message lists the differences.
+        BadInput: the folder holds another run, or the changed code of the user's fails.
     """
-    from haloforge.judge.verifiers.reward_digest import TRL_FORM, is_same_python_object
-    from haloforge.run.verifier_settings import has_reward_changed, read_stored_digest
+    from haloforge.jobs.preparation.own_verifier import try_own_verifier
 
-    stored_identity = folder.statistics["run"].get("identity")
-    if stored_identity is None:
-        return False
+    if "identity" not in folder.statistics["run"]:
+        return Changes()
+    _require_same_run(folder, config, prepared)
 
+    changes = prepared.find_changes(folder, prepared.describe(config))
+    if "reward" in changes or "tools" in changes:
+        try_own_verifier(config, next(iter(prepared.training.values())))
+    return changes
+
+
+def _require_same_run(folder: RunFolder, config: RaftConfig, prepared: PreparedRun) -> None:
+    """Raises BadInput, with the differences, if the stored run has other settings, tasks or starting weights."""
+    from haloforge.jobs.preparation.stored_tasks import StoredTasks
+    from haloforge.jobs.preparation.tasks import SCHEMAS_KEY
+    from haloforge.judge.verifiers.reward_digest import is_same_python_object
+
+    stored_identity = folder.statistics["run"]["identity"]
     prepared.start.renew_digest(stored_identity)
     identity = prepared.identity(config)
-    reward_digest = identity.get("reward_digest")
-    before = schema.fill_defaults(stored_identity) | {"reward_digest": reward_digest}
+    before = schema.fill_defaults(stored_identity)
 
-    # These two settings may change with the digest, which covers them.
+    # What follows may change, because the record of the measurements covers it.
+    before[SCHEMAS_KEY] = identity.get(SCHEMAS_KEY)
+    if StoredTasks(folder.path).are_versions_of(prepared.training, prepared.measured_tasks):
+        before["prompts_digest"] = identity["prompts_digest"]
     verifier = before["verifier"]
     if is_same_python_object(verifier["type"], config.verifier.type):
         verifier["type"] = config.verifier.type
-    if read_stored_digest(stored_identity):
-        verifier["args"] = verifier["args"] | {TRL_FORM: config.verifier.args.get(TRL_FORM)}
 
     folder.require_same(before, identity)
-    return has_reward_changed(stored_identity, reward_digest)

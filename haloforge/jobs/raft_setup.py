@@ -27,7 +27,7 @@ from haloforge.progress.stages import Stage
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import uses_trainers_form
-from haloforge.run.loop.changed_reward import store_identity
+from haloforge.run.loop.remeasuring import keep_provenance
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.update_planning import decide_update_size, keep_update_size
 from haloforge.run.reports.curves import Curves
@@ -110,10 +110,12 @@ async def set_up_run(
 
         # Start the actors. They get the reward's code first, and the user may edit it while the engine loads.
         identity = prepared.identity(config)
+        provenance = prepared.describe(config)
         with progress.during(Stage("start engine, trainer and verifiers")):
             tools = await stack.enter_async_context(start_tools(plan))
             actors = await stack.enter_async_context(start_actors(cluster, start, plan))
         _record_identity(folder, identity, config, prepared, plan.nodes)
+        stack.enter_context(keep_provenance(folder, provenance, prepared.find_changes(folder, provenance)))
         # a live view, so machines that join later appear too
         progress_file.facts["machines"] = actors.verifier.fingerprints.keys()
         status_by_actor = {engine.name: engine.status for engine in actors.generator.engines}
@@ -159,4 +161,5 @@ def _record_identity(
     curriculum = prepared.make_curriculum(config, folder)
     curriculum.store_schedule()
     folder.statistics["run"]["trainers_form"] = uses_trainers_form(curriculum.leader.statistics)
-    store_identity(folder, identity)
+    folder.statistics["run"]["identity"] = identity
+    folder.save()

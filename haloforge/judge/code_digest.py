@@ -1,4 +1,4 @@
-"""Hashes of haloforge's source code, so that a driver can refuse an actor that runs a different version."""
+"""Hashes of haloforge's source code, by which another version is recognised in an actor or in a stored result."""
 
 from __future__ import annotations
 
@@ -39,6 +39,12 @@ def digest_verifier_code() -> str:
         part = _ROOT / name
         files += [part] if part.is_file() else _list_sources(part)
     return _digest(files)
+
+
+@cache
+def digest_tools_code() -> str:
+    """Return the SHA-256 of the part of haloforge that runs a model's tool calls."""
+    return _digest(_list_sources(_ROOT / "judge/tools"))
 
 
 def _list_sources(folder: Path) -> list[Path]:

@@ -16,6 +16,7 @@ import hashlib
 import logging
 import os
 import threading
+import time
 from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import chain
@@ -37,6 +38,7 @@ from haloforge.judge.verdicts import THIS_NODE
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verifiers import Verifier, check_tasks, get_verifier, verdict
 from haloforge.judge.verifiers.functions import RewardVerifier
+from haloforge.judge.verifiers.installed import describe_machine, stamp_libraries
 from haloforge.judge.verifiers.own_process import VerifierProcesses, clean_up_or_warn
 from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.judge.verifiers.registry import choose_unread, is_users_own
@@ -46,6 +48,8 @@ _log = logging.getLogger("haloforge")
 FAULT_WINDOW = 1000
 """The count of lost verdicts (`infra_error`) is reset after this many verdicts. Otherwise a long healthy period would
 hide a machine that starts to fail late."""
+LIBRARY_CHECK_S = 2.0
+"""A judge may live for days. It looks for newly installed libraries at a call, but at most this often."""
 MAX_REMEMBERED = 100_000
 """The most tasks, and the most answers, that a judge keeps in memory before it drops them. The disk cache stays."""
 
@@ -158,7 +162,7 @@ class Judge:
 
     def open_cache(self) -> VerdictCache:
         """Open the verdict cache for the caller's thread. The caller closes it."""
-        machines = {THIS_NODE: self.verifier.fingerprint()} if self._on_disk else {}
+        machines = {THIS_NODE: describe_machine(self.verifier)} if self._on_disk else {}
         return open_verdict_cache(self._name, self._arguments, machines, self._on_disk, is_users_own(self.verifier))
 
     def judge_rows(self, rows: Iterable[Mapping[str, Any]]) -> list[VerifyResult]:
@@ -249,6 +253,8 @@ class _Loop:
         # Only the loop's thread uses the following:
         self._cache: VerdictCache | None = None
         self._remembered = 0
+        self._libraries: dict[str, str] = {}
+        self._next_library_check = 0.0
         self._calls = 0
         """The number of calls in progress."""
         self._faults = FaultCounter()
@@ -285,8 +291,9 @@ class _Loop:
         return results
 
     def _current_cache(self, new_answers: int) -> VerdictCache:
-        """Return the cache. To bound memory, it is replaced once it is full and no call is using it."""
-        if self._cache is not None and self._remembered > MAX_REMEMBERED and not self._calls:
+        """Return the cache. Once it is full or outdated, it is replaced as soon as no call is using it."""
+        must_replace = not self._calls and (self._have_libraries_changed() or self._remembered > MAX_REMEMBERED)
+        if self._cache is not None and must_replace:
             self._cache.close()
             self._cache = None
         if self._cache is None:
@@ -294,6 +301,14 @@ class _Loop:
             self._remembered = 0
         self._remembered += new_answers
         return self._cache
+
+    def _have_libraries_changed(self) -> bool:
+        if time.monotonic() < self._next_library_check:
+            return False
+        before = self._libraries
+        self._libraries = stamp_libraries(self._judge.verifier.created_with[1])
+        self._next_library_check = time.monotonic() + LIBRARY_CHECK_S
+        return self._libraries != before
 
     def _count(self, results: Sequence[VerifyResult]) -> None:
         """Count lost verdicts. Raises RunStopped if they are too many, or if no answer has ever been judged."""

@@ -24,6 +24,7 @@ from haloforge.run.folders.statistics import (
     get_split,
     has_reward_function,
     is_scoring_again,
+    list_reward_changes,
 )
 from haloforge.run.reports.report import describe_references, describe_reward_changes, describe_start
 from haloforge.run.reports.tables import note_unscored
@@ -85,7 +86,8 @@ def _compare_with_start(statistics: Statistics, samples: SampleIndex, held_out_s
     if start is None:
         return Finding(TOO_EARLY, "nothing has been measured yet.")
     if is_scoring_again(statistics):
-        return Finding(TOO_EARLY, "the reward has changed, and the held-out answers are not all scored again yet.")
+        what = next((change["what"] for change in reversed(list_reward_changes(statistics))), "the reward")
+        return Finding(TOO_EARLY, f"{what} changed, and the held-out tasks are not all measured again yet.")
     if statistics["best_cycle"] == 0:
         return Finding(NO_GAIN, f"final_model is the starting model. {_describe_validation(statistics)}".strip())
     if not start.get("eval"):

@@ -8,7 +8,7 @@ from typing import Any
 
 from haloforge.page.findings import NOT_MEASURED, TOO_EARLY, Finding, Side, compare_sides
 from haloforge.page.watched import WatchedRun
-from haloforge.run.reports.report import choose_comparable, have_different_rewards
+from haloforge.run.reports.report import choose_comparable, name_unlike_measurement
 
 FIRST_SAMPLES = 1000
 MAX_SAMPLES_PER_UPDATE = 20_000
@@ -74,8 +74,8 @@ def _compare_with_each(run: WatchedRun, runs: Sequence[WatchedRun]) -> list[dict
 
 
 def _compare_runs(other: WatchedRun, run: WatchedRun) -> Finding:
-    if have_different_rewards(other.statistics, run.statistics):
-        return Finding(NOT_MEASURED, "the two runs have different rewards, so their scores cannot be compared.")
+    if unlike := name_unlike_measurement(other.statistics, run.statistics):
+        return Finding(NOT_MEASURED, f"the two runs have {unlike}, so their scores cannot be compared.")
 
     other_checkpoint, run_checkpoint, moment = choose_comparable(other.statistics, run.statistics)
     if not (other_checkpoint.cycle or run_checkpoint.cycle):

@@ -217,8 +217,9 @@ def test_a_run_is_measured_and_more_samples_are_added_to_the_first_ones(small_ba
     finish(command(place, *measure, "--prompts", "heldout.jsonl", "--samples", "3", module="haloforge"))
     assert (place / "measured.samples/samples.jsonl").read_text().startswith(rows)
     assert json.loads((place / "measured.json").read_text())["total"] == 6
-    said = finish(command(place, *measure, "--prompts", "prompts.jsonl", module="haloforge"), code=2)
-    assert "holds a run with other settings" in said
+    said = finish(command(place, *measure, "--prompts", "prompts.jsonl", "--samples", "0", module="haloforge"))
+    assert "the model is measured again" in said
+    assert (place / "measured.samples/earlier_rewards/1/samples.jsonl").read_text().startswith(rows)
 
     tasks = {text: Task(text, text) for text in ("print twice n", "twice the number n", "another task")}
     adapter = str(small_run / "final_model")

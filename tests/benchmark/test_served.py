@@ -45,6 +45,14 @@ def tasks(tmp_path):
     return tmp_path / "tasks.jsonl"
 
 
+@pytest.fixture(autouse=True)
+def listing(service):
+    """What the server says of its models. With a time of creation, no answer is needed to recognise one."""
+    models = [{"id": name, "created": 1700000000} for name in ("m", "other")]
+    service.routes["/v1/models"] = lambda _: Raw(200, {"data": models})
+    return models
+
+
 def name_task(request):
     return next((name for name in BODIES if name in json.dumps(request)), None)
 
@@ -78,7 +86,8 @@ def test_a_result_has_its_costs_and_the_same_command_asks_only_for_what_is_missi
     assert run(service.url, tasks)[0]["cost"] == result["cost"]
     assert run(f"{service.url}/v1", tasks, "--samples=1")[0]["pass_at_k"] == {"1": pytest.approx(2 / 3)}
     assert [asked["temperature"] for asked in list_asked(service)] == [0] * 3 + [0.7] * 3
-    assert "other settings" in run(service.url, tasks, model="other", exit_code=2)[1]
+    run(service.url, tasks, model="other")
+    assert len(list_asked(service)) == 9
 
 
 @pytest.mark.parametrize(
@@ -178,7 +187,8 @@ def test_a_result_records_who_answered_that_it_thought_and_all_tokens(service, t
     assert "thought before 3 answers in spite of chat_template_kwargs" in printed
     sent = service.asked[-1]
     assert (sent["reasoning_effort"], sent["provider"], "seed" in sent) == ("none", {"sort": "price"}, False)
-    assert "request.reasoning_effort" in run(service.url, tasks, "--request=reasoning_effort=low", exit_code=2)[1]
+    run(service.url, tasks, "--request=reasoning_effort=low")
+    assert [asked["reasoning_effort"] for asked in list_asked(service)] == ["none"] * 3 + ["low"] * 3
 
 
 def test_several_models_end_in_a_ranking_although_one_fails(service, tasks):
@@ -201,12 +211,12 @@ def test_gaps_go_by_chat_unless_the_result_began_otherwise_and_the_warning_mends
     service.answer = lambda _: "pass"
     service.routes["/infill"] = lambda request: filled.append(request) or Raw(200, {"content": "    pass"})
     assert (run(service.url, gaps, name="new")[0]["settings"]["form"], filled) == ("chat", [])
-    run(service.url, gaps, "--form=infill", name="old")
+    old, _ = run(service.url, gaps, "--form=infill", name="old")
     assert "\n```" in filled[-1]["stop"]
     identity = gaps.with_name("old.samples") / "identity.json"
-    released = {
-        key: value for key, value in json.loads(identity.read_text()).items() if key not in ("generous", "request")
-    }
+    record = json.loads(identity.read_text())
+    released = {key: record["prompt_form"][key] for key in ("form", "generation", "chat_template_kwargs", "seed")}
+    released |= {"served": record["model"]["served"], "tasks": old["settings"]["tasks"]}
     identity.write_text(json.dumps(released))
     settings = run(service.url, gaps, "--samples=1", name="old")[0]["settings"]
     assert (settings["form"], settings["max_new_tokens"]) == ("chat+infill", 1024)
@@ -240,7 +250,8 @@ def test_llama_cpp_with_another_file_under_the_same_name_does_not_continue_a_res
     run(service.url, tasks, model="q4")
     assert "does not list q4; q8.gguf may answer in its place" in caplog.text
     load("/models/q4.gguf")
-    assert "q8.gguf" in run(service.url, tasks, model="q4", exit_code=2)[1]
+    run(service.url, tasks, model="q4")
+    assert len(list_asked(service)) == 6
 
 
 @pytest.mark.parametrize(

@@ -24,6 +24,7 @@ from haloforge.core.files import format_json_line
 from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Task, VerifyResult
 from haloforge.judge.judge import Judge
 from haloforge.judge.judging import verify_answers
+from haloforge.judge.provenance import Provenance
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.judge.verdicts.rows import VERDICT_FIELDS, VerdictRows, make_result_row
 from haloforge.judge.verifiers import VERIFIERS, Verifier, verdict
@@ -239,14 +240,15 @@ def below(pid: int) -> set[int]:
 def test_what_decides_a_verdict_decides_whether_an_output_is_gone_on_with(place):
     verify("--input", "in.jsonl", "--output", "out.jsonl", code=1)
     before = Path("out.jsonl").read_bytes()
-    _, err = verify("--input", "in.jsonl", "--output", "out.jsonl", "--verifier", "gcc", "--args", "cpu_s=3", code=2)
-    for words in ("out.jsonl was made from something else", "verifier: 'auto' → 'gcc'", "args.cpu_s: None → 3"):
-        assert words in err
+    out, err = verify("--input", "in.jsonl", "--output", "out.jsonl", "--args", "cpu_s=3", code=1)
+    assert "the reward has changed (args.cpu_s), so all answers are judged again" in err
+    assert "in the output file already" not in out
+    assert [file.read_bytes() for file in Path().glob("out.jsonl.before-*")] == [before]
+
     write("in.jsonl", [*ROWS_IN, {"id": "new", "code": GOOD}])
-    _, err = verify("--input", "in.jsonl", "--output", "out.jsonl", code=2)
-    assert "answers: " in err
-    assert "choose another --output" in err
-    assert Path("out.jsonl").read_bytes() == before
+    _, err = verify("--input", "in.jsonl", "--output", "out.jsonl", "--args", "cpu_s=3", code=1)
+    assert "the input has changed" in err
+    assert len(read("out.jsonl")) == len(ROWS_IN) + 1
 
 
 GUESS = """
@@ -280,8 +282,8 @@ def test_a_file_that_is_not_ours_is_not_touched(place):
     assert not Path("mine.txt.from.json").exists()
 
 
-def rows_of(name: str, made_from: dict[str, Any] | None = None) -> VerdictRows:
-    return VerdictRows(Path(name), made_from or {"answers": "a"})
+def rows_of(name: str) -> VerdictRows:
+    return VerdictRows(Path(name), Provenance(tasks="a"))
 
 
 def test_two_commands_cannot_write_one_output(place):

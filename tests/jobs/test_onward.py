@@ -80,7 +80,7 @@ def run_raft(output, start="base", config_file=None, **settings):
     resolved = raft.resolve_config(config_file, {key: value for key, value in (typed | settings).items() if value})
     config, prepared, folder = raft._check_inputs(resolved, False, None)
     with folder.hold(False):
-        raft._compare_identities(folder, config, prepared)
+        raft._compare_with_stored_run(folder, config, prepared)
         _record_identity(folder, prepared.identity(config), config, prepared, {})
         write_excerpts(folder.path, prepared.training, {"validation": prepared.validation, **prepared.held_out})
         if not (folder.path / "final_model").exists():

@@ -1,4 +1,4 @@
-"""A run and a benchmark resume only with the weights that they began with, also those of an earlier release."""
+"""A run and a benchmark keep their samples only with the weights that made them, also in an earlier release."""
 
 from __future__ import annotations
 
@@ -57,9 +57,15 @@ def test_a_benchmark_of_an_earlier_release_resumes_and_from_then_on_knows_its_we
     benchmark = Benchmark(RaftConfig(generation={"max_new_tokens": 8}), "tasks", tasks, model.parent / "result.json")
     local.measure_local_model(benchmark, "model", fresh=False, quiet=True)
     file = model.parent / "result.samples/identity.json"
-    file.write_text(json.dumps(json.loads(file.read_text()) | {"start": fingerprint_by_sizes(model)}))
+    released = {"start": fingerprint_by_sizes(model), "tasks": benchmark.digest}
+    file.write_text(json.dumps(json.loads(file.read_text())["prompt_form"] | released))
+    samples = file.with_name("samples.jsonl")
+    samples.write_text(json.dumps({"prompt_id": next(iter(tasks))}) + "\n")
+
     local.measure_local_model(benchmark, "model", fresh=False, quiet=True)
     assert WARNING in caplog.text
+    assert samples.read_text()
     change_last_weight(model)
-    with pytest.raises(BadInput, match="start: "):
-        local.measure_local_model(benchmark, "model", fresh=False, quiet=True)
+    local.measure_local_model(benchmark, "model", fresh=False, quiet=True)
+    assert "the model has changed" in caplog.text
+    assert not samples.read_text()

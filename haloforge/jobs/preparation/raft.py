@@ -28,6 +28,7 @@ from haloforge.jobs.preparation.references import ReferenceAnswers, collect_refe
 from haloforge.jobs.preparation.replay import make_replay_examples, read_replay_rows
 from haloforge.jobs.preparation.split import add_missing_groups, drop_ids, find_unused, separate_validation
 from haloforge.jobs.preparation.start import find_start, require_method, use_trained_prompt_format, warn_of_limits
+from haloforge.jobs.preparation.stored_tasks import StoredTasks
 from haloforge.jobs.preparation.tasks import (
     Tasks,
     choose_tasks,
@@ -38,6 +39,7 @@ from haloforge.jobs.preparation.tasks import (
 )
 from haloforge.jobs.preparation.tools import offer_tools, require_tool_format, use_environment_reward
 from haloforge.judge.languages.sql.verifier import SqlVerifier
+from haloforge.judge.provenance import UNRECORDED, Changes, Provenance
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row, name_function
 from haloforge.judge.verifiers import check_ready, kind_of
@@ -47,13 +49,14 @@ from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.project_form import apply_form, decide_form, set_form
 from haloforge.run.folders.run import TEST_SET, RunFolder
-from haloforge.run.folders.statistics import Split, make_split
+from haloforge.run.folders.statistics import Split, get_provenance, make_split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 from haloforge.run.loop.sources.curriculum import Curriculum, choose_curriculum
 from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.objectives import find_objective
+from haloforge.run.provenance import describe_measurement
 from haloforge.run.reports.tracking import require_trackers
-from haloforge.run.verifier_settings import build_verifier_arguments, digest_own_reward, has_reward_changed
+from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.sft_rows import SftRow
 from haloforge.trainer.targets import check_lora_settings
 
@@ -110,6 +113,11 @@ class PreparedRun:
             tasks += group.values()
         return tasks
 
+    @property
+    def measured_tasks(self) -> dict[str, Task]:
+        """The validation tasks and the held-out sets together."""
+        return {id_: task for group in (self.validation, *self.held_out.values()) for id_, task in group.items()}
+
     def without_tasks(self, reasons: dict[str, str]) -> PreparedRun:
         """A copy without these prompts. Raises BadInput if none are left."""
         remaining = self.with_groups(lambda group: {id_: task for id_, task in group.items() if id_ not in reasons})
@@ -131,14 +139,15 @@ class PreparedRun:
         return replace(self, tasks=change(self.tasks), held_out=held_out)
 
     def record_tasks(self, folder: RunFolder) -> None:
-        """Put the split into the statistics, and write the task history once. The caller saves the statistics."""
+        """Put the split into the statistics, and any new tasks into the history. The caller saves the statistics."""
         run = folder.statistics["run"]
         run |= {"split": self.split, **name_trained_start(self.start, self.history)}
         if self.left_out:
             run["left_out"] = self.left_out
 
-        if not ("identity" in run and (folder.path / HISTORY_FILE).exists()):
-            history = TaskHistory(dict(self.history.entries))
+        has_history = "identity" in run and (folder.path / HISTORY_FILE).exists()
+        if not (has_history and self.matches_stored_tasks(run["identity"])):
+            history = TaskHistory.read(folder.path) if has_history else TaskHistory(dict(self.history.entries))
             history.add_tasks(self.as_read)
             history.write(folder.path)
 
@@ -146,15 +155,32 @@ class PreparedRun:
         return choose_curriculum(TrainingTasks(self.training, config, folder), self.references, self.control_of)
 
     def identity(self, config: RaftConfig) -> dict[str, Any]:
-        """The settings, and digests of the prompts, the starting model and the user's own reward.
-
-        All of it must stay the same on a resume, except the reward's code.
-        """
+        """The settings, and digests of the prompts and the starting model, by which a folder holds this run."""
         digests = {"prompts_digest": self.prompts_digest, "start_digest": self.start.digest}
-        reward_digest = digest_own_reward(config)
-        if reward_digest:
-            digests["reward_digest"] = reward_digest
         return select_identity(config) | digests | digest_schemas(task.tool_use for task in self.every_task)
+
+    def describe(self, config: RaftConfig) -> Provenance:
+        """Return the record of the run's measurements. Model and prompt form are in the identity, which is fixed."""
+        return describe_measurement(config, self.every_task, self.output, model={}, prompt_form={})
+
+    def find_changes(self, folder: RunFolder, current: Provenance) -> Changes:
+        """Return what has changed since the folder's measurements were made."""
+        if "provenance" not in folder.statistics["run"]:
+            return Changes()
+
+        stored = get_provenance(folder.statistics)
+        if stored.judge == UNRECORDED:
+            # Releases up to 0.6.0 kept no record. All their verdicts are outdated, whatever else is.
+            has_same_prompts = StoredTasks(folder.path).have_prompts_of(self.training, self.measured_tasks)
+            has_same_code = stored.reward.get("code") == current.reward.get("code")
+            stored = replace(
+                current,
+                prompts=current.prompts if has_same_prompts else UNRECORDED,
+                tools=stored.tools,
+                reward=current.reward if has_same_code else stored.reward,
+                judge=UNRECORDED,
+            )
+        return stored.find_changes(current)
 
     def matches_stored_tasks(self, stored_identity: Mapping[str, Any]) -> bool:
         """Whether the run was started with exactly these prompts. If so, it keeps them despite any newer filter."""
@@ -182,7 +208,7 @@ def check_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = No
     prepared = prepare_run(config, stored_identity)
     assert prepared.first_prompt is not None
     require_raft_memory(config, prepared.start.base_dir, prepared.first_prompt)
-    if not stored_identity or has_reward_changed(stored_identity, digest_own_reward(config)):
+    if not stored_identity:
         try_own_verifier(config, next(iter(prepared.training.values())))
     return set_form(config, prepared.project_form), prepared
 

@@ -23,6 +23,7 @@ from haloforge.demo.builtin import find_builtin_demo, find_builtin_file
 from haloforge.demo.folder import DemoFolder
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.split import add_test_set, draw_split, drop_seen_tasks, find_seen_tasks
+from haloforge.jobs.preparation.stored_tasks import StoredTasks
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, read_prompts, refuse_evaluation_data
 from haloforge.judge.tasks.sources import find_source
@@ -112,7 +113,12 @@ def read_all_tasks(config: RaftConfig, stored_identity: Mapping[str, Any], bad: 
     demo = find_builtin_demo(names, stored_identity.get("start_digest"))
     bad = bad or make_bad_rows(config)
     tasks = read_tasks_for(config, config.prompts, demo=demo, bad=bad)
-    return Tasks(demo, tasks, _read_named_sets(config, demo, bad))
+    named_sets = _read_named_sets(config, demo, bad)
+    if not stored_identity:
+        return Tasks(demo, tasks, named_sets)
+
+    restore_ids = StoredTasks(paths.resolve_output(config.output_dir)).restore_ids
+    return Tasks(demo, restore_ids(tasks), {name: restore_ids(members) for name, members in named_sets.items()})
 
 
 def make_bad_rows(config: RaftConfig) -> BadRows:

@@ -183,6 +183,10 @@ class KnownLanguage:
     syntax: Syntax | None = None
 
     tools: tuple[KnownTool, ...] = ()
+    library_folders: tuple[str, ...] = ()
+    """The system's folders in which answers and tests find libraries."""
+    library_variable: str = ""
+    """The environment variable that names further such folders."""
     toolchains: str = ""
     """A reference to a table: verifier name → language → how it is built, run and tested (verifiers/builds)."""
     twice: str = ""

@@ -4,6 +4,6 @@ from collections.abc import Mapping
 from typing import Any
 
 Fingerprints = Mapping[str, Mapping[str, Any] | None]
-"""`Verifier.fingerprint` of each node that judges, by its name in a verdict's metadata. It may grow while in use."""
+"""`describe_machine` of each node that judges, by its name in a verdict's metadata. It may grow while in use."""
 THIS_NODE = ""
 """The node name for verdicts that name no node."""

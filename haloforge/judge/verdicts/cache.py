@@ -5,7 +5,7 @@ is filled from the run folder and from the disk store (verdicts.store), if there
 the program alone (a wall-clock timeout, `unknown`, `infra_error`) are not cached.
 
 The driver checks the cache before it dispatches a sample, so a hit costs no actor call. Stored verdicts are reused only
-on machines with the same `Verifier.fingerprint`; those of a verifier without a fingerprint are not stored.
+on machines with the same compilers and packages; those of a verifier without a fingerprint are not stored.
 """
 
 from __future__ import annotations

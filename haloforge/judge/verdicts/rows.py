@@ -1,6 +1,7 @@
 """`verified.jsonl`: one row per answer, appended as verdicts arrive. Running the same command again resumes it.
 
-The sidecar file `verified.jsonl.from.json` records the inputs of the rows, and is locked by the command that writes.
+The sidecar file `verified.jsonl.from.json` has the record of what the rows depend on, and is locked by the command that
+writes. If that has changed, the rows are moved aside, and all answers are judged again.
 
 Details behind a verdict (a reference's time limit, the compiler, a chain's stages) go under the row's `metadata`, so
 that the documented fields stay the only ones at the top level.
@@ -10,11 +11,10 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Mapping
+import logging
 from pathlib import Path
 from typing import Any
 
-from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import format_json
 from haloforge.core.files import (
@@ -27,9 +27,13 @@ from haloforge.core.files import (
     replace_file,
 )
 from haloforge.core.long_numbers import from_json
+from haloforge.core.ownership import choose_backup_path
 from haloforge.core.records import INFRA_ERROR, VerifyResult
-from haloforge.core.sealing import seal_secrets
+from haloforge.judge.provenance import Changes, Provenance
+from haloforge.judge.provenance.watching import record_data_files
 from haloforge.judge.verifiers.base import make_json_values
+
+log = logging.getLogger("haloforge")
 
 VERDICT_FIELDS = (
     "id", "status", "reward", "success", "details", "error", "passed", "total", "cpu_s", "wall_s", "level", "trust",
@@ -46,23 +50,20 @@ def make_result_row(id: str, result: VerifyResult) -> dict[str, Any]:
 class VerdictRows(RowFile):
     """The output file of one command; use it with `with`."""
 
-    def __init__(self, path: Path, made_from: Mapping[str, Any]) -> None:
-        """
-        Args:
-            made_from: everything that determines the verdicts, as JSON: answers, verifier and its settings.
-        """
+    def __init__(self, path: Path, provenance: Provenance) -> None:
         super().__init__(path)
         self.note = path.with_name(f"{path.name}.from.json")
         self.done: dict[str, dict[str, Any]] = {}
         """id → row of the answers that have a verdict already."""
-        self._made_from = seal_secrets(made_from)
+        self._provenance = provenance
         self._lock: FileLock | None = None
+        self._recording = contextlib.ExitStack()
 
     def __enter__(self) -> VerdictRows:
         """Lock the file and load its rows. Those with `infra_error` are dropped, so that they are judged again.
 
         Raises:
-            BadInput: another command writes it, it was made from something else, or it cannot be written.
+            BadInput: another command writes it, no such command has written it, or it cannot be written.
         """
         if self.path.is_dir():
             raise BadInput(f"the output {self.path} is a folder; expected a file: choose another --output")
@@ -79,12 +80,8 @@ class VerdictRows(RowFile):
 
             self._lock = self._hold()
             if has_rows:
-                self._check_same_inputs(self._lock.read())
-            note = {"schema": 1, "written_by": name_this_process(), "made_from": self._made_from}
-            self._lock.write(format_json(note, indent=1) + "\n")
-
-            if has_rows:
-                self._load_rows()
+                self._keep_valid_rows(self._read_note(self._lock.read()))
+            self._save_note()
             self.open()
         except OSError as e:
             self.__exit__()
@@ -92,14 +89,21 @@ class VerdictRows(RowFile):
         except BadInput:
             self.__exit__()
             raise
+
+        self._recording.enter_context(record_data_files(self._provenance.data_files, self._save_note))
         return self
 
     def __exit__(self, *_: object) -> None:
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError), self._recording:
             self.close()
         if self._lock is not None:
             self._lock.close()
             self._lock = None
+
+    def _save_note(self) -> None:
+        assert self._lock is not None
+        note = {"schema": 2, "written_by": name_this_process(), "made_from": self._provenance.to_json()}
+        self._lock.write(format_json(note, indent=1) + "\n")
 
     def _hold(self) -> FileLock:
         try:
@@ -110,19 +114,26 @@ class VerdictRows(RowFile):
                 holder = json.loads(str(lock))["written_by"]
             raise BadInput(f"{self.path} is being written by {holder}; wait, or choose another --output") from None
 
-    def _check_same_inputs(self, description: str) -> None:
+    def _read_note(self, text: str) -> Provenance | None:
+        """Return the record of the stored rows. None: an earlier release wrote them, which kept none."""
         try:
-            before = json.loads(description)["made_from"]
+            note = json.loads(text)
+            return Provenance.from_json(note["made_from"]) if note["schema"] > 1 else None
         except (ValueError, KeyError, TypeError):
             raise BadInput(
                 f"cannot read {self.note}, which says what {self.path} was made from; move both away, or choose "
                 "another --output"
             ) from None
-        if changed := list_differences(seal_secrets(before), self._made_from):
-            raise BadInput(
-                f"{self.path} was made from something else:\n  " + "\n  ".join(changed) + "\n"
-                "  choose another --output, delete it to start again, or use the input and settings it was made with"
-            )
+
+    def _keep_valid_rows(self, stored: Provenance | None) -> None:
+        changes = stored.find_changes(self._provenance) if stored else Changes({"judge": []})
+        if stored and not changes:
+            self._provenance = stored  # it knows the data files
+            return self._load_rows()
+
+        backup = choose_backup_path(self.path)
+        self.path.rename(backup)
+        log.warning("%s, so all answers are judged again; the earlier verdicts are in %s", changes.describe(), backup)
 
     def _load_rows(self) -> None:
         """Load the existing rows. A line that is not a verdict is an error; only an incomplete last line is dropped."""

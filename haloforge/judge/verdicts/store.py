@@ -1,8 +1,8 @@
 """The disk store of verdicts: one SQLite file under HALOFORGE_HOME, shared by all commands on this machine.
 
 A stored verdict is reused only if all its inputs are the same: the raw answer, the task's checks, a mined project's
-packages, and the "circumstances" (the verifier, its settings, its tools, haloforge's code and the sandbox's isolation
-level). These are compared in full; digests only serve as an index.
+packages, and the "circumstances", which are the record of the verifier and this machine (haloforge.judge.provenance).
+These are compared in full; digests only serve as an index.
 
 Any number of processes may use the file at once, and each may be killed at any time. A damaged file is renamed, and an
 unusable one is left alone. Both cause a warning, and never fail a run.
@@ -25,12 +25,11 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core import paths
-from haloforge.core.errors import HaloforgeError
 from haloforge.core.long_numbers import from_json, to_json
 from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge.verdicts import THIS_NODE, Fingerprints
 from haloforge.judge.verifiers.cache_keys import describe_circumstances, serialise_deciding_fields
-from haloforge.judge.verifiers.projects.stored import digest_environment, read_project
+from haloforge.judge.verifiers.installed import digest_project_packages
 
 log = logging.getLogger("haloforge")
 
@@ -105,7 +104,7 @@ class VerdictStore:
             verdict = to_json(dataclasses.asdict(result))
         except (TypeError, ValueError):
             return  # a custom verifier's metadata is not serialisable
-        if result.metadata.get("environment") not in (None, _digest_environment(answer.task)) and answer.task.place:
+        if answer.task.place and result.metadata.get("environment") not in (None, digest_project_packages(answer.task)):
             return  # the environment was another machine's, or has changed since
 
         with self._suppress_errors():
@@ -147,7 +146,7 @@ class VerdictStore:
                 self._texts[id(value)] = (value, row[0])  # keep a reference, so that its id() is not reused
             return self._texts[id(value)][1]
 
-        content = (_digest_environment(answer.task) + answer.text).encode("utf-8", "surrogatepass")
+        content = (digest_project_packages(answer.task) + answer.text).encode("utf-8", "surrogatepass")
         return _digest(content), find_id(answer.task), find_id(self._circumstances), int(answer.as_it_stands), content
 
     @contextmanager
@@ -222,13 +221,3 @@ class StoresByNode:
 
 def _digest(content: bytes) -> bytes:
     return hashlib.sha256(content).digest()[:16]
-
-
-def _digest_environment(task: Task) -> str:
-    """Return the digest of the current environment of a mined task's project; "" for other tasks."""
-    if task.place is None:
-        return ""
-    try:
-        return digest_environment(read_project(task.place.project), task.place.path)
-    except HaloforgeError:  # the verifier will report what is missing
-        return "missing"

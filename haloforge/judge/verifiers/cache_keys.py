@@ -10,21 +10,21 @@ from typing import Any
 
 from haloforge.core.records import Task
 from haloforge.judge.code_digest import digest_verifier_code
+from haloforge.judge.provenance import Provenance
 
 POOL_SETTINGS = ("max_workers", "slot", "allow_weak")
 """Verifier arguments that do not affect verdicts. `allow_weak` only changes the level, which is in the fingerprint."""
 
 
-def describe_circumstances(kind: str, arguments: Mapping[str, Any], machine: Mapping[str, Any]) -> str:
-    """Serialise what decides a verdict besides answer and task. `machine` is a `Verifier.fingerprint`."""
+def describe_verifier(kind: str, arguments: Mapping[str, Any], machine: Mapping[str, Any]) -> Provenance:
+    """Return the record of what decides a verdict besides answer and task. `machine` is from `describe_machine`."""
     settings = {name: value for name, value in arguments.items() if name not in POOL_SETTINGS}
-    circumstances = {
-        "verifier": kind,
-        "settings": settings,
-        "machines": [json.dumps(machine, sort_keys=True)],
-        "code": digest_verifier_code(),
-    }
-    return json.dumps(circumstances, sort_keys=True, default=repr)
+    return Provenance(reward={"verifier": kind, "args": settings}, judge=digest_verifier_code(), packages=machine)
+
+
+def describe_circumstances(kind: str, arguments: Mapping[str, Any], machine: Mapping[str, Any]) -> str:
+    """Return the record of `describe_verifier` as a cache's key."""
+    return json.dumps(describe_verifier(kind, arguments, machine).to_json(), sort_keys=True)
 
 
 def serialise_deciding_fields(task: Task) -> bytes:

@@ -25,7 +25,15 @@ EXPECTED_PARAMETERS = "(completions, …) as for TRL, (solution_str, …) as for
 _CHAT_HINT = "; if it expects messages and not texts, set the verifier's argument chat=true"
 
 
-class FunctionVerifier(Verifier):
+class _PlainFunctions(Verifier):
+    """A function needs no sandbox unless it runs code, and `run_in_sandbox` asks for one itself."""
+
+    @property
+    def level(self) -> str:
+        return ""
+
+
+class FunctionVerifier(_PlainFunctions):
     """Calls `function(completion)` or `function(completion, task)`. A reward of 1 or more passes."""
 
     function: Callable[..., Any]
@@ -46,7 +54,7 @@ class FunctionVerifier(Verifier):
         return VerifyResult(reward >= 1, float(reward))
 
 
-class RewardVerifier(Verifier):
+class RewardVerifier(_PlainFunctions):
     """Scores one task's answers together, by the weighted sum of some reward functions."""
 
     functions: Sequence[RewardFunction]

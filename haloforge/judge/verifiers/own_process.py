@@ -6,6 +6,7 @@ lost: it is killed with its children, the verdict names the task, and the next c
 
 from __future__ import annotations
 
+import atexit
 import logging
 import os
 import signal
@@ -23,6 +24,7 @@ import haloforge
 from haloforge.core import leash
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.records import Answer, VerifyResult
+from haloforge.judge.provenance.watching import Watcher, announce
 from haloforge.judge.sandbox.waiting import wait_for_reply
 from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.base import Verifier, explain_error, make_json_values, make_lost_verdict, verdict
@@ -172,7 +174,7 @@ class ChildProcess:
             self._connection.send(message)
             if not wait_for_reply([self._connection.fileno()], self._process.pid, timeout_s):
                 raise ProcessTimedOut(f"it did not return within {timeout_s:g} s")
-            reply = self._connection.recv()
+            reply = self._receive()
         except (EOFError, OSError) as e:
             raise ProcessFailed(f"its process ended with exit code {self.kill()}") from e
 
@@ -186,9 +188,12 @@ class ChildProcess:
             self._connection.send(None)
             if not self._connection.poll(CLEANUP_S):
                 return f"it did not return within {CLEANUP_S:g} s"
-            failure: str = self._connection.recv()
+            failure: str = self._receive()
             with suppress(subprocess.TimeoutExpired):  # the user's code may have exit handlers too
                 self._process.wait(CLEANUP_S)
+            with suppress(EOFError, OSError):
+                if self._connection.poll():
+                    self._receive()  # the files that they have written
             return failure
         except (EOFError, OSError):
             return f"it ended with exit code {self.kill()}"
@@ -207,12 +212,46 @@ class ChildProcess:
             self._connection.close()
         return self._process.wait()
 
+    def _receive(self) -> Any:
+        reply, accesses = self._connection.recv()
+        announce(accesses)
+        return reply
+
 
 # ── in the child ────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def connect_to_parent(descriptor: int) -> Connection:
-    """Set this process up to run a user's code, and return its end of the connection."""
+class ParentLink:
+    """The child's end of the connection. Each reply also says which files the user's code has opened meanwhile."""
+
+    def __init__(self, connection: Connection, part: str) -> None:
+        self._connection = connection
+        self._watcher = Watcher(part)
+        self._owes_reply = False
+        atexit.register(self._report_exit)  # registered before the user's exit handlers, so it runs after them
+
+    def recv(self) -> Any:
+        message = self._connection.recv()
+        self._watcher.begin()
+        self._owes_reply = True
+        return message
+
+    def send(self, reply: object) -> None:
+        self._connection.send((reply, self._watcher.take()))
+        self._owes_reply = False
+
+    def _report_exit(self) -> None:
+        if not self._owes_reply:  # the parent would take this for the reply, and not notice the crash
+            with suppress(OSError):  # it may be gone
+                self.send(None)
+
+
+def connect_to_parent(descriptor: int, part: str = "tools") -> ParentLink:
+    """Set this process up to run a user's code, and return its end of the connection.
+
+    Args:
+        part: what the code is in a measurement's record: "tools" or "reward".
+    """
     _end_with_parent(descriptor)
     sys.stdout = sys.stderr  # stderr is flushed at once, so no output is lost if the process is killed
 
@@ -220,12 +259,12 @@ def connect_to_parent(descriptor: int) -> Connection:
     os.set_inheritable(descriptor, False)
     connection = Connection(descriptor)
     os.register_at_fork(after_in_child=connection.close)
-    return connection
+    return ParentLink(connection, part)
 
 
 def serve(descriptor: int) -> None:
     """Build the verifier, then answer calls until the parent has no more."""
-    connection = connect_to_parent(descriptor)
+    connection = connect_to_parent(descriptor, "reward")
     setup: _Setup = connection.recv()
     sys.path[:] = setup.import_path
     custom.installed_code.update(setup.installed_code)

@@ -20,6 +20,7 @@ from haloforge.core import paths
 from haloforge.core.records import Task
 from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.cache_keys import describe_circumstances, serialise_deciding_fields
+from haloforge.judge.verifiers.installed import describe_machine
 
 MAX_RECORD_BYTES = 256 * 1024
 MAX_WAIT_S = 60.0
@@ -36,7 +37,7 @@ def run_reference_once(verifier: Verifier, key: tuple[object, ...], run: Callabl
         run: returns a record that JSON can hold, and whether the reference worked. A failure is not kept.
     """
     if verifier not in _fingerprints:
-        _fingerprints[verifier] = verifier.fingerprint()
+        _fingerprints[verifier] = describe_machine(verifier)
     if (machine := _fingerprints[verifier]) is None:
         return run()[0]
 

@@ -1,7 +1,6 @@
-"""Identifies a user's own reward or verifier by its content, so that scores from before an edit can be told apart.
+"""Identifies a user's own reward, verifier or tools by their source code, with the local modules that it imports.
 
-The content is the source code with the local modules that it imports. Data files and imported packages that are
-installed do not count.
+Data files and installed packages are found while the code runs (haloforge.judge.provenance.watching).
 """
 
 from __future__ import annotations
@@ -9,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import importlib.util
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -17,24 +16,20 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.judge.verifiers import custom
 
-TRL_FORM = "trl_form"
-"""The verifier's argument that gives reward functions TRL's form of an answer. It changes scores as an edit does."""
-_PICKLED = re.compile(r"(?P<stem>.*\.inputs/verifier_\w*)_(?P<digest>[0-9a-f]{8})\.py:Verifier")
+_PICKLED = re.compile(r"(?P<stem>.*\.inputs/\w*)_(?P<digest>[0-9a-f]{8})\.py:(?:Verifier|VALUE)")
 """Matches the name that the Python API gives a function or class (pickled.py)."""
 
 
 def digest_reward(kind: str, arguments: Mapping[str, Any]) -> str | None:
     """Hash the user's code in a verifier, or in the stages of a chain. None: there is only built-in code."""
-    form = "-trl" if arguments.get(TRL_FORM) else ""
-
     # The bytes of a pickle differ each time that a notebook runs the same cell, but its name does not.
-    named_digest = read_named_digest(kind)
-    if named_digest:
-        return named_digest + form
+    return read_named_digest(kind) or digest_users_code(custom.list_custom_names(kind, arguments))
 
-    names = custom.list_custom_names(kind, arguments)
-    contents = [_read_content(name) for name in names]
-    return hashlib.sha256(repr(contents).encode()).hexdigest()[:16] + form if names else None
+
+def digest_users_code(names: Sequence[str]) -> str | None:
+    """Hash the code behind names such as `file.py`, `file.py:name` and `package.module:name`. None without names."""
+    contents = [read_named_digest(name) or _read_content(name) for name in names]
+    return hashlib.sha256(repr(contents).encode()).hexdigest()[:16] if names else None
 
 
 def read_named_digest(kind: str) -> str | None:
@@ -51,11 +46,11 @@ def is_same_python_object(first: str, second: str) -> bool:
 
 
 def _read_content(name: str) -> object:
-    custom.find_class(name)  # importing it puts the folders of its modules on sys.path
-    place, attribute = custom.split_name(name)
+    place, attribute = (name, "") if name.endswith(".py") else custom.split_name(name)
+    module = custom.import_users_module(place, name, "the code")  # this puts the folders of its modules on sys.path
     code = custom.read_code(place)
     if code is None:  # an installed module
-        return attribute, Path(str(importlib.import_module(place).__file__)).read_bytes()
+        return attribute, Path(str(module.__file__)).read_bytes()
     return attribute, sorted(_add_distant_modules(code.files).items())
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Literal, NamedTuple, NotRequired, Required, TypedDict
 
+from haloforge.judge.provenance import Provenance
 from haloforge.stats.interval import Interval
 
 SAMPLES_PER_REFERENCE = 4
@@ -226,10 +227,12 @@ class Rollback(TypedDict):
 
 
 class RewardChange(TypedDict):
-    """One entry of `run.reward_changes` in raft_statistics.json: the first update that an edited reward scored."""
+    """One entry of `run.reward_changes` in raft_statistics.json: the first update after a change of the record."""
 
     cycle: int
     update: int
+    what: str
+    """The changed parts, in words."""
 
 
 class Split(TypedDict):
@@ -302,8 +305,9 @@ class Statistics(TypedDict):
     num_cycles       what the latest command trained up to; None: its deadline
     bare_references  whether references are trained on without a fence
     criterion        REWARD, if a reward function scores the samples
-    reward_changes   where the user's own reward was edited
-    to_score_again   present until the held-out answers have an edited reward's scores: the models that were tested
+    provenance       what the held-out figures depend on (haloforge.judge.provenance)
+    reward_changes   where any of that has changed
+    to_score_again   present until the held-out answers are scored again after a change: the models that were tested
     best_update      the update of `final_model`, if that is from within its cycle
     is_open          whether it has trained since it last tested its selected model
     broken_by        why its next update stopped it, if the same update would do so again
@@ -366,6 +370,10 @@ def get_whole_figures(entry: HeldOutFigures) -> dict[str, Evaluation]:
 
 def has_reward_function(statistics: Statistics) -> bool:
     return bool(statistics["run"].get("criterion") == REWARD)
+
+
+def get_provenance(statistics: Statistics) -> Provenance:
+    return Provenance.from_json(statistics["run"].get("provenance", {}))
 
 
 def list_reward_changes(statistics: Statistics) -> list[RewardChange]:

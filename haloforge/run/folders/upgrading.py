@@ -15,7 +15,9 @@ from haloforge.config import RaftConfig, flatten, recipe
 from haloforge.config.former_keys import TRL_FORM, upgrade_stored_settings
 from haloforge.config.schedule import read_schedule_settings, resolve_schedule
 from haloforge.core.files import RowFile, format_json_line, write_text
-from haloforge.core.records import is_abstention
+from haloforge.judge.provenance import UNRECORDED, Provenance
+from haloforge.judge.verifiers.custom import names_users_own
+from haloforge.judge.verifiers.reward_digest import read_named_digest
 from haloforge.run.folders.statistics import (
     Checkpoint,
     CheckpointEntry,
@@ -52,6 +54,10 @@ def upgrade_statistics(folder: Folder) -> None:
         run["identity"] = upgrade_stored_settings(run["identity"])
         if "schedule" not in run:
             run["schedule"] = _recover_schedule(run["identity"])
+        if "provenance" not in run:
+            run["provenance"] = _recover_provenance(run["identity"])
+    for change in run.get("reward_changes", ()):
+        change.setdefault("what", "the reward")
     if run.get("noise") is not None:
         run.setdefault("noise_context", None)
     if "checkpoints" not in folder.statistics:
@@ -77,22 +83,14 @@ def upgrade_files(folder: Folder) -> None:
         _copy_validation_files(folder)
 
 
-def has_outdated_figures(folder: Folder, identity: dict[str, Any]) -> bool:
-    """Whether the held-out figures must be computed anew, before a command stores this identity.
-
-    Releases up to 0.5.0 left out the answers on which the user's reward abstained. They stored no digest of it.
-    """
-    if "reward_digest" not in identity or "reward_digest" in folder.statistics["run"].get("identity", {}):
-        return False
-
-    statistics = folder.statistics
-    checkpoints = [Checkpoint(entry["cycle"]) for entry in statistics["cycles"]]
-    checkpoints += map(get_checkpoint, statistics["checkpoints"])
-    for checkpoint in checkpoints:
-        for _, verdicts in (folder.validation_rows(checkpoint), folder.evaluation_rows(checkpoint)):
-            if any(is_abstention(row["status"], row.get("trust")) for row in verdicts.read()):
-                return True
-    return False
+def _recover_provenance(identity: dict[str, Any]) -> dict[str, Any]:
+    """Return the record of a run up to 0.6.0, which knew only the code of the user's own reward."""
+    verifier = identity.get("verifier", {})
+    code = identity.pop("reward_digest", "").removesuffix("-trl") or read_named_digest(verifier.get("type", ""))
+    is_own = names_users_own(verifier.get("type", ""), verifier)
+    reward = {"code": code or verifier["type"], "args": verifier.get("args")} if code or is_own else {}
+    tools = {"code": UNRECORDED} if "episodes" in identity else {}
+    return Provenance(tools=tools, reward=reward, judge=UNRECORDED).to_json()
 
 
 def _recover_schedule(identity: dict[str, Any]) -> dict[str, Any]:

@@ -225,15 +225,23 @@ class Checkpoints:
     # ── scores ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def score_again(self) -> None:
-        """Score every checkpoint's stored answers with a changed reward, and select anew. Raises TimeIsUp."""
+        """Score every checkpoint after a change, and select anew. Raises TimeIsUp.
+
+        If the change has outdated the answers too, only the checkpoints that still have weights get a score.
+        """
         for entry in self._entries:
             checkpoint = get_checkpoint(entry)
-            if self.tasks:
-                await self.answering.score_stored(
-                    "validate", checkpoint, self.tasks, self.folder.validation_rows(checkpoint)
-                )
-            self._record_scores(entry)
-            # A run with a fixed number of cycles still has weights that the earlier reward had ruled out.
+            files = self.folder.validation_rows(checkpoint)
+            has_answers = self.tasks.keys() <= {row["prompt_id"] for row in files[0].read()}
+            has_weights = not checkpoint.cycle or self.folder.locate(checkpoint).exists()
+            if has_weights and not has_answers:
+                await self._score(entry)
+            else:
+                if self.tasks and has_answers:
+                    await self.answering.score_stored("validate", checkpoint, self.tasks, files)
+                self._record_scores(entry)
+
+            # A run with a fixed number of cycles still has weights that the earlier scores had ruled out.
             if not entry.get("is_abandoned") and self.folder.locate(checkpoint).exists():
                 entry.pop("is_removed", None)
 

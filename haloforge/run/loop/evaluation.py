@@ -79,7 +79,7 @@ class Evaluator:
         self.folder.statistics["run"].pop("is_open", None)
 
     async def score_again(self) -> None:
-        """Measure the models that an earlier reward had measured, from their stored answers. Raises TimeIsUp."""
+        """Measure the models that were tested before a change, from their stored answers. Raises TimeIsUp."""
         # The starting model comes first, because its rewards decide what an abstention counts as.
         for cycle, update in sorted(self.folder.statistics["run"]["to_score_again"], key=itemgetter(0)):
             checkpoint = Checkpoint(cycle, update)

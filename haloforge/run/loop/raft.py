@@ -45,7 +45,7 @@ async def run_raft(run: RaftRun) -> Statistics:
 
 
 async def score_again(run: RaftRun) -> None:
-    """If the user has changed the reward, give the stored held-out answers its scores, and select by those."""
+    """If the reward, a tool or the like has changed, measure the held-out tasks again, and select by the new scores."""
     if is_scoring_again(run.folder.statistics):
         await run.evaluator.score_again()
         await run.checkpoints.score_again()

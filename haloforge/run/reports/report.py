@@ -11,10 +11,12 @@ from haloforge.run.folders.statistics import (
     Statistics,
     find_test_figures,
     get_best,
+    get_provenance,
     get_whole_figures,
     has_reward_function,
     is_dropped,
     list_reward_changes,
+    uses_trainers_form,
 )
 from haloforge.run.reports import skip_reasons
 from haloforge.run.reports.tables import (
@@ -99,22 +101,23 @@ def list_notes(statistics: Statistics) -> list[str]:
 
 def describe_reward_changes(statistics: Statistics) -> list[str]:
     return [
-        f"the reward changed before update {change['update']} of cycle {change['cycle']}: earlier training figures "
-        "are not comparable with later ones, and all held-out figures are of the newest reward"
+        f"{change['what']} changed before update {change['update']} of cycle {change['cycle']}: earlier training "
+        "figures are not comparable with later ones, and all held-out figures were measured after that"
         for change in list_reward_changes(statistics)
     ]
 
 
-def have_different_rewards(first: Statistics, second: Statistics) -> bool:
-    """Whether a reward of the user's own scored one of two runs, and the other had a different one."""
-    identities = [statistics["run"].get("identity", {}) for statistics in (first, second)]
-    digests = {identity.get("reward_digest") for identity in identities}
-    if digests == {None}:
-        return False
-
-    ours, theirs = (identity.get("verifier", {}) for identity in identities)
-    is_same_code = ours.get("type") == theirs.get("type") if None in digests else len(digests) == 1
-    return not is_same_code or ours.get("args") != theirs.get("args")
+def name_unlike_measurement(first: Statistics, second: Statistics) -> str:
+    """Return what keeps two runs' scores from being compared, such as "different tools"; "" if nothing does."""
+    ours = get_provenance(first)
+    theirs = get_provenance(second)
+    parts = ours.list_differing_parts(theirs)
+    if "judge" in parts:
+        return "different versions of haloforge's judge"
+    has_own_reward = "code" in ours.reward or "code" in theirs.reward
+    if has_own_reward and ("reward" in parts or uses_trainers_form(first) != uses_trainers_form(second)):
+        return "different rewards"
+    return "different tools" if "tools" in parts else ""
 
 
 def format_test_rates(statistics: Statistics, checkpoint: Checkpoint) -> str:
@@ -162,8 +165,8 @@ def describe_references(statistics: Statistics) -> str:
 
 def compare_with_control(run: Statistics, control: Statistics) -> list[str]:
     """Compare a run's held-out greedy rates with its control's."""
-    if have_different_rewards(run, control):
-        return ["the real run was scored with another version of the reward: repeat its command to score it again"]
+    if unlike := name_unlike_measurement(run, control):
+        return [f"the real run and its control have {unlike}: repeat the real run's command to measure it again"]
 
     run_checkpoint, control_checkpoint, moment = choose_comparable(run, control)
     run_figures = get_whole_figures(find_test_figures(run, run_checkpoint))

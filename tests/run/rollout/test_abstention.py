@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 from haloforge.core.records import UNKNOWN
-from haloforge.run.loop.changed_reward import store_identity
+from haloforge.judge.provenance import Changes, Provenance
+from haloforge.run.loop.remeasuring import keep_provenance
 from haloforge.run.reports.tables import markdown
 from haloforge.run.rollout.abstention import choose_floor
 from tests.support.fake_runs import Following, make_scored, make_small, make_tasks, play, read_ending, validate_on
@@ -64,14 +65,14 @@ def test_a_pass_or_fail_verifier_that_abstains_has_not_passed_the_answer(tmp_pat
     assert (run.folder.best.cycle, statistics["checkpoints"][-1]["validation"]) == (1, 0.25)
 
 
-def test_a_run_of_an_earlier_release_gets_its_means_recomputed_from_the_stored_verdicts(tmp_path):
+def test_a_run_of_an_earlier_release_gets_its_means_recomputed_from_the_stored_answers(tmp_path):
     statistics = play(make_scored(tmp_path, Following(get_worse), Abstaining(2)))
     statistics["checkpoints"][-1]["validation"] = 1.0
     (tmp_path / "raft_statistics.json").write_text(json.dumps(statistics))
 
-    run = make_scored(tmp_path)
-    store_identity(run.folder, {"reward_digest": "first stored"})
-    assert (play(run)["checkpoints"][-1]["validation"], run.verifier.asked) == (0.25, [])
+    run = make_scored(tmp_path, verifier=Abstaining(2))
+    with keep_provenance(run.folder, Provenance(), Changes({"judge": []})):
+        assert (play(run)["checkpoints"][-1]["validation"], run.generator.requests) == (0.25, [])
 
 
 @pytest.mark.parametrize(("rewards", "floor"), [([], 0), ([0.5, 1], 0), ([0, 1], 0), ([-7, 2], -7), ([0, 0], -1)])

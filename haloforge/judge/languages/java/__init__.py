@@ -12,6 +12,7 @@ from haloforge.judge.languages.record import (
 
 JUNIT_ENGINES = ("/usr/share/java/junit-jupiter-engine.jar", "/usr/share/java/junit5/junit-jupiter-engine.jar")
 """The path of JUnit 5's engine on Debian and on Fedora."""
+JAR_FOLDERS = ("/usr/local/share/java", "/usr/share/java")
 
 RECORDS = (
     KnownLanguage(
@@ -46,6 +47,8 @@ RECORDS = (
             KnownTool("javatuples", "libjavatuples-java", page="https://www.javatuples.org (its jar into CLASSPATH)",
                       files=("/usr/share/java/javatuples.jar",)),
         ),
+        library_folders=JAR_FOLDERS,
+        library_variable="CLASSPATH",
         toolchains="build:TOOLCHAINS",
         twice=(
             "public class Main {\n    public static void main(String[] words) throws Exception {\n"

@@ -12,13 +12,12 @@ from typing import NamedTuple
 
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals
+from haloforge.judge.languages.java import JAR_FOLDERS
 from haloforge.judge.languages.java.source import TUPLES, list_annotations, list_needed_imports, split_imports
 from haloforge.judge.languages.java.tools import list_junit_jars
 from haloforge.judge.verifiers.builds import Dependency, find_begun_code, list_search_path
 from haloforge.judge.verifiers.toolchain import suggest_installation
 
-_LOCAL_FOLDER = "/usr/local/share/java"
-_FOLDERS = (_LOCAL_FOLDER, "/usr/share/java")
 _LIBRARY_IMPORT = re.compile(r"import (?:static )?(?!javax?\.|jdk\.|org\.(?:junit|w3c|xml)\.)((?:[a-z_]\w*\.)+)")
 """An import from outside the JDK and JUnit. The group is its package, with a trailing dot."""
 _JUNIT_NAME = re.compile(r"\b(org\.junit(?:\.[a-z]\w*)*)\.([A-Z]\w*|\*)")
@@ -44,7 +43,7 @@ def list_packages(imports: Iterable[str]) -> list[str]:
 def find_library(package: str) -> Library | None:
     """Return the first jar in CLASSPATH or the system's folders that has the package."""
     jars = []
-    for place in map(Path, (*list_search_path("CLASSPATH"), *_FOLDERS)):
+    for place in map(Path, (*list_search_path("CLASSPATH"), *JAR_FOLDERS)):
         jars += sorted(place.rglob("*.jar")) if place.is_dir() else [place]
 
     def rank(jar: Path) -> int:
@@ -76,7 +75,7 @@ def list_dependencies(task: Task) -> Iterator[Dependency]:
     prompt_imports = list_needed_imports(split_imports(find_begun_code(task, "java"))[0], task.tests)
     for package in list_packages([*split_imports(task.tests)[0], *prompt_imports]):
         if find_library(package) is None:
-            remedy = f"put its jar into {_LOCAL_FOLDER} or CLASSPATH; the answer's classes need no import"
+            remedy = f"put its jar into {JAR_FOLDERS[0]} or CLASSPATH; the answer's classes need no import"
             yield Dependency(package, suggest_installation("javatuples") if package == TUPLES else remedy)
 
     if "org.junit.jupiter" in task.tests and list_junit_jars():

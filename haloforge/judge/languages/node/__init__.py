@@ -122,6 +122,8 @@ RECORDS = (
             KnownTool("lodash", "node-lodash", page="npm install --global --prefix /usr/local lodash",
                       files=tuple(f"{folder}/lodash" for folder in PACKAGE_FOLDERS)),
         ),
+        library_folders=PACKAGE_FOLDERS,
+        library_variable="NODE_PATH",
         twice='console.log(FACTOR * Number(require("fs").readFileSync(0, "utf8")));\n',
         out_of_memory="JavaScript heap out of memory|Array buffer allocation failed",
         traceback=r"\A\S+:\d+\n.*\n[ \t]*\^*\n\s*(?=\S)",

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from haloforge.core.errors import BadInput
 from haloforge.core.records import VerifiedSample
 from haloforge.run.folders.run import TRAINING_FILES, RunFolder
-from haloforge.run.folders.statistics import UpdateEntry
+from haloforge.run.folders.statistics import UpdateEntry, get_provenance
 from haloforge.run.loop.policy import SamplingPolicy
 from haloforge.run.loop.sources.model import ModelSource, Rates
 from haloforge.run.loop.sources.references import References, ReferenceSource
@@ -99,7 +99,9 @@ class ControlReferenceSource(ReferenceSource):
 
 
 def have_same_start(control: RunFolder, real_run: RunFolder) -> bool:
-    """Whether both runs sample the same starting model with the same settings."""
+    """Whether both runs sample the same starting model with the same settings, tools and reward."""
+    if get_provenance(control.statistics).list_differing_parts(get_provenance(real_run.statistics)):
+        return False
     our_identity = control.statistics["run"].get("identity", {})
     their_identity = real_run.statistics["run"].get("identity", {})
     return bool(our_identity) and {**our_identity, "raft": None} == {**their_identity, "raft": None}

@@ -1,4 +1,4 @@
-"""A run whose reward is edited between two commands, on list-backed fakes."""
+"""A run whose reward or tool is edited between two commands, on list-backed fakes."""
 
 import shutil
 from dataclasses import replace
@@ -6,8 +6,10 @@ from dataclasses import replace
 import pytest
 
 from haloforge.core.records import PASSED, WRONG_ANSWER, VerifyResult
+from haloforge.judge.provenance import Provenance
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.loop.changed_reward import store_identity
+from haloforge.run.folders.statistics import get_provenance
+from haloforge.run.loop.remeasuring import keep_provenance
 from haloforge.run.reports.report import compare_with_control, list_notes
 from tests.support.fake_runs import Following, make_scored, make_small, make_tasks, play, read_ending, validate_on
 from tests.support.fakes import CutOff, FakeVerifier
@@ -27,9 +29,11 @@ class Edited(FakeVerifier):
         return [replace(result, reward=self.edit(result.reward)) for result in await super().score_batch(answers)]
 
 
-def play_with(run, digest):
-    store_identity(run.folder, {"reward_digest": digest} if digest else {})
-    return play(run)
+def play_with(run, reward, tool="first"):
+    current = Provenance(reward={"code": reward}, tools={"code": tool})
+    stored = get_provenance(run.folder.statistics) if "provenance" in run.folder.statistics["run"] else current
+    with keep_provenance(run.folder, current, stored.find_changes(current)):
+        return play(run)
 
 
 def never_learn():
@@ -50,11 +54,10 @@ def test_an_unchanged_model_is_not_called_better_after_its_reward_is_raised(tmp_
     assert '"reward": -5' in (tmp_path / "earlier_rewards/1/cycle_0_eval_verified.jsonl").read_text()
 
 
-@pytest.mark.parametrize(("stored", "digest"), [("same", "same"), (None, "first stored")])
-def test_nothing_is_scored_again_without_a_known_change(tmp_path, stored, digest):
-    play_with(make_scored(tmp_path, num_cycles=1), stored)
+def test_nothing_is_scored_again_without_a_change(tmp_path):
+    play_with(make_scored(tmp_path, num_cycles=1), "same")
     run = make_scored(tmp_path, num_cycles=2)
-    play_with(run, digest)
+    play_with(run, "same")
     assert all(id_.startswith("2/") for id_ in run.verifier.asked)
 
 
@@ -65,7 +68,7 @@ def test_a_finished_run_selects_by_the_new_reward_also_if_the_scoring_is_interru
 
     with pytest.raises(CutOff):
         play_with(make_scored(tmp_path / "cut", verifier=Edited(lambda reward: 99, fail_after=20)), "second")
-    assert read_ending(tmp_path / "cut").startswith("Too early to say: the reward has changed")
+    assert read_ending(tmp_path / "cut").startswith("Too early to say: the reward changed")
 
     for name in ("whole", "cut"):
         statistics = play_with(make_scored(tmp_path / name, verifier=Edited(abs)), "third")
@@ -111,4 +114,47 @@ def test_a_control_is_not_compared_with_a_run_of_another_reward(tmp_path):
     run = play_with(make_scored(tmp_path / "run", num_cycles=1), "first")
     assert "with the verifier" in compare_with_control(run, run)[0]
     control = play_with(make_scored(tmp_path / "control", num_cycles=1), "second")
-    assert "another version of the reward" in compare_with_control(run, control)[0]
+    assert "different rewards" in compare_with_control(run, control)[0]
+    control = play_with(make_scored(tmp_path / "other", num_cycles=1), "first", tool="second")
+    assert "different tools" in compare_with_control(run, control)[0]
+
+
+def always_right():
+    return Following(lambda request, _: "bad" if request.for_training and request.seed % 2 else "good")
+
+
+def test_a_mended_tool_is_not_taken_for_a_gain_because_the_starting_model_answers_again(tmp_path, caplog):
+    play_with(make_scored(tmp_path, never_learn(), num_cycles=1), "same")
+    outdated = (tmp_path / "cycle_0_eval_samples.jsonl").read_text()
+    statistics = play_with(make_scored(tmp_path, always_right(), num_cycles=2), "same", tool="mended")
+
+    assert "a tool has changed" in caplog.text
+    assert len({entry["validation"] for entry in statistics["checkpoints"]}) == 1
+    assert "0 won and 0 lost" in read_ending(tmp_path)
+    assert (tmp_path / "earlier_rewards/1/cycle_0_eval_samples.jsonl").read_text() == outdated
+
+
+def test_a_checkpoint_without_weights_loses_its_figures_if_its_answers_are_outdated(tmp_path):
+    play_with(make_scored(tmp_path, num_cycles=3), "same")
+    folder = RunFolder.read(tmp_path)
+    folder.cycle(1)["is_removed"] = folder.statistics["checkpoints"][1]["is_removed"] = True
+    folder.remove_model(folder.final(1))
+    folder.save()
+
+    statistics = play_with(make_scored(tmp_path, num_cycles=3), "same", tool="mended")
+    assert ["validation" in entry for entry in statistics["checkpoints"]] == [True, False, True]
+    assert read_ending(tmp_path).startswith("Better")
+
+
+def test_samples_of_an_earlier_tool_that_no_update_has_used_are_drawn_again(tmp_path):
+    def make(generator, fail_after=None):
+        run = make_scored(tmp_path, generator, Edited(abs, fail_after), num_cycles=1, prompts_per_update=16)
+        run.tasks = make_tasks("p", 64)
+        run.held_out = {}
+        return validate_on(run, ())
+
+    with pytest.raises(CutOff):
+        play_with(make(never_learn(), fail_after=40), "same")
+    run = make(never_learn())
+    play_with(run, "same", tool="mended")
+    assert len({request.task.id for request in run.generator.requests if request.for_training}) == 32

@@ -1,0 +1,115 @@
+"""The folder beside a result file, with its samples, their verdicts, and the record of what both depend on."""
+
+from __future__ import annotations
+
+import logging
+import shutil
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from haloforge.core.files import RowFile, format_json_line, stop_on_disk_error, write_text
+from haloforge.judge.provenance import UNRECORDED, Changes, Provenance
+from haloforge.judge.provenance.watching import record_data_files
+from haloforge.model.metadata import read_json_object
+from haloforge.run.folders import layouts
+from haloforge.run.folders.output import OutputFolder
+
+log = logging.getLogger("haloforge")
+
+RECORD_FILE = layouts.BENCHMARK_SAMPLES.record
+SAMPLES_FILE = "samples.jsonl"
+REQUESTS_FILE = "requests.jsonl"
+_PROMPT_DIGESTS = "prompt_digests"
+"""Beside the record: each task's share of `prompts`, so that a changed task costs only its own samples."""
+_FORMER_FORM_KEYS = (
+    "model", "seed", "generation", "ends_on_token", "form", "generous", "request", "chat_template_kwargs",
+)  # fmt: skip
+
+
+def find_samples_folder(result: Path) -> Path:
+    """Return the folder with a result file's samples and verdicts."""
+    return result.with_name(f"{result.stem}.samples")
+
+
+class SamplesFolder(OutputFolder):
+    """The samples and verdicts of one result file."""
+
+    LAYOUT = layouts.BENCHMARK_SAMPLES
+
+    def __init__(self, result: Path) -> None:
+        super().__init__(find_samples_folder(result))
+        self._result = result
+
+    def read_provenance(self) -> Provenance | None:
+        """Return the record of the stored samples, or None if there is none."""
+        stored = read_json_object(self.path / RECORD_FILE)
+        if not stored:
+            return None
+        return Provenance.from_json(stored) if _PROMPT_DIGESTS in stored else _upgrade_identity(stored)
+
+    def list_outdated_tasks(self, changes: Changes, prompt_digests: Mapping[str, str]) -> set[str]:
+        """Return the ids of the tasks whose stored samples are not valid after these changes."""
+        if not changes.outdates_answers:
+            return set()
+
+        sampled = {row["prompt_id"] for row in RowFile(self.path / SAMPLES_FILE).read()}
+        if any(part in changes for part in ("model", "prompt_form", "tools")):
+            return sampled
+        stored_digests = read_json_object(self.path / RECORD_FILE).get(_PROMPT_DIGESTS, {})
+        return {id_ for id_ in sampled if stored_digests.get(id_, UNRECORDED) != prompt_digests.get(id_)}
+
+    @contextmanager
+    def renew(self, current: Provenance, changes: Changes, prompt_digests: Mapping[str, str]) -> Iterator[Provenance]:
+        """Set aside what the changes outdate, and keep the record of the block's measurement. Yield that record."""
+        stored = self.read_provenance()
+        if changes:
+            self._set_aside_outdated(changes, self.list_outdated_tasks(changes, prompt_digests))
+        elif stored:
+            current = replace(current, data_files=stored.data_files)
+
+        def save() -> None:
+            self.write_json(RECORD_FILE, current.to_json() | {_PROMPT_DIGESTS: prompt_digests})
+
+        # The record is saved last, so the next command repeats a renewal that was interrupted.
+        save()
+        with record_data_files(current.data_files, save):
+            yield current
+
+    def _set_aside_outdated(self, changes: Changes, outdated_tasks: Collection[str]) -> None:
+        samples_files = list(self.path.glob(f"*{SAMPLES_FILE}"))
+        if not samples_files:
+            return
+
+        earlier = self.path / layouts.EARLIER_REWARDS_FOLDER
+        into = earlier / str(len(list(earlier.glob("*"))) + 1)
+        with stop_on_disk_error(self.path):
+            into.mkdir(parents=True)
+            shutil.copy(self.path / RECORD_FILE, into)
+            for file in filter(Path.exists, [self._result, *self.path.glob("*verified.jsonl")]):
+                shutil.move(file, into)
+
+            if outdated_tasks:
+                for file in (*samples_files, *self.path.glob(REQUESTS_FILE)):
+                    shutil.copy(file, into)
+                for file in samples_files:
+                    valid_rows = (row for row in RowFile(file).read() if row["prompt_id"] not in outdated_tasks)
+                    write_text(file, "".join(map(format_json_line, valid_rows)))
+
+        action = "the stored answers are scored again"
+        if outdated_tasks:
+            action = f"the answers to {len(outdated_tasks)} tasks are outdated, and the model is measured again"
+        log.warning("%s since the last command, so %s; what that replaces is in %s", changes.describe(), action, into)
+
+
+def _upgrade_identity(identity: Mapping[str, Any]) -> Provenance:
+    """Convert what releases up to 0.6.0 stored. They recorded neither the judge nor the code of tools."""
+    return Provenance(
+        model={key: identity[key] for key in ("start", "served") if key in identity},
+        prompt_form={key: identity[key] for key in _FORMER_FORM_KEYS if key in identity},
+        tools={"code": UNRECORDED} if "episodes" in identity else {},
+        tasks=identity.get("tasks", UNRECORDED) + identity.get("tools_digest", ""),
+        judge=UNRECORDED,
+    )

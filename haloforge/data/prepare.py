@@ -29,7 +29,7 @@ from haloforge.judge.tasks.files import Row, is_data_file, read_rows
 from haloforge.judge.tasks.image_files import rebase_paths
 from haloforge.judge.tasks.messages import format_messages, is_conversation, parse_turns
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, add_solution, format_prompt_row, parse_prompt
-from haloforge.judge.tasks.sources import find_source, list_source_files, read_source_rows
+from haloforge.judge.tasks.sources import find_source, list_distinct_files, list_source_files, read_source_rows
 
 log = logging.getLogger("haloforge")
 
@@ -298,7 +298,7 @@ def _list_local_files(path: Path, source: HubSource) -> Sequence[Path]:
         return list_source_files(path)
     if is_saved_set(path):
         return [path]
-    names = [file.relative_to(path).as_posix() for file in path.rglob("*") if file.is_file()]
+    names = [file.relative_to(path).as_posix() for file in list_distinct_files(path)]
     chosen = source.in_order(names) or sorted(name for name in names if is_data_file(name))
     if not chosen:
         raise BadInput(f"the folder {path} has no files with rows; expected parquet, JSON or CSV files")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import re
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -26,7 +28,7 @@ _SOLUTION_NAMES = ("solution", "sol", "reference")
 
 def find_inputs(files: Sequence[Path], root: Path) -> dict[Path, dict[Path, Path]]:
     """Map each task's folder to its input files, and each of these to its output file, which may be missing."""
-    by_lower_case = {str(file).removeprefix(f"{root}/").lower(): file for file in files}
+    by_lower_case = _index_by_lower_case(files, root)
     tasks: dict[Path, dict[Path, Path]] = {}
     for name, file in by_lower_case.items():
         if not _INPUT_WORD.search(name) or find_language(file):
@@ -38,7 +40,25 @@ def find_inputs(files: Sequence[Path], root: Path) -> dict[Path, dict[Path, Path
             inputs[file] = outputs[0] if outputs else root / output_names[0]
 
     # A folder without any pair only has a file such as MANIFEST.in.
-    return {folder: inputs for folder, inputs in tasks.items() if any(map(Path.is_file, inputs.values()))}
+    return {folder: inputs for folder, inputs in tasks.items() if any(map(os.path.lexists, inputs.values()))}
+
+
+def _index_by_lower_case(files: Sequence[Path], root: Path) -> dict[str, Path]:
+    """Map each relative path, in lower case, to its file. Names such as `A` beside `a` keep their case."""
+    parts_by_file = {file: file.relative_to(root).parts for file in files}
+    spellings = defaultdict(set)
+    for parts in parts_by_file.values():
+        for depth, name in enumerate(parts):
+            spellings[parts[:depth], name.lower()].add(name)
+
+    index = {}
+    for file, parts in parts_by_file.items():
+        names = []
+        for depth, name in enumerate(parts):
+            has_twin = len(spellings[parts[:depth], name.lower()]) > 1
+            names.append(name if has_twin else name.lower())
+        index["/".join(names)] = file
+    return index
 
 
 def _list_output_names(name: str) -> list[str]:
@@ -76,9 +96,12 @@ def read_task(folder: Path, name: str, inputs: Mapping[Path, Path], by_stem: Map
         by_stem: the files of all tasks, among which a statement or a solution may be named after this one.
     """
     # Besides the folder's own files, solutions/lab2/ex1.c belongs to tests/lab2/ex1.
-    own_name = folder.resolve().name.lower()
+    spelled_name = os.path.basename(os.path.abspath(folder))
+    own_name = spelled_name.lower()
     namesakes = [file for file in by_stem.get(own_name, ()) if file.parent.name == folder.parent.name]
-    related = sorted({*folder.glob("[!.]*"), *namesakes} - {*inputs, *inputs.values()})
+    namesakes = [file for file in namesakes if file.stem == spelled_name] or namesakes
+    own_files = filter(Path.is_file, folder.glob("[!.]*"))
+    related = sorted({*own_files, *namesakes} - {*inputs, *inputs.values()})
 
     solutions = [file for file in related if file.stem.lower() in (*_SOLUTION_NAMES, own_name)]
     sheets = [file for file in by_stem.get(folder.parent.name.lower(), ()) if file.suffix == ".md"]

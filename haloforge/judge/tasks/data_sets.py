@@ -6,10 +6,10 @@ and lets no data set on the hub take rows from outside of its repository.
 
 from __future__ import annotations
 
-import glob
 import io
 import logging
 import re
+import tempfile
 from collections.abc import Collection, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -26,6 +26,8 @@ _log = logging.getLogger(__name__)
 DEFAULT_SPLIT = "train"
 _MIN_VERSION = "5.2"
 _SAVED_SPLITS_FILE = "dataset_dict.json"
+_HIDDEN_CARD = ".huggingface.yaml"
+"""It may have the settings that are usually in README.md."""
 _SAVED_SET_FILES = ("state.json", "dataset_info.json")
 _BOOKKEEPING = re.compile(r"cache-\w+\.arrow|dataset_(?:dict|infos?)\.json")
 _MAX_NAMES_SHOWN = 20
@@ -54,25 +56,19 @@ def read_arrow_rows(path: Path) -> Iterator[Row]:
         yield from _iterate(rows.with_format(None))  # a saved format may hide columns, or ask for tensors
 
 
-def choose_shards(folder: Path, shards: Sequence[Path]) -> list[Path]:
+def choose_shards(folder: Path, files: Sequence[Path], shards: Sequence[Path]) -> list[Path]:
     """Return those of the folder's shards that belong to its default split. Raises as `read_arrow_rows`.
 
     The folder's README.md may say which these are. Otherwise their names do, as on the hub.
-    """
-    datasets = _import_datasets(folder)
-    advice = f"name the files that you want by a pattern, such as '{folder}/NAME*'"
-    if glob.has_magic(str(folder.resolve())):
-        raise BadInput(f"datasets takes the path of {folder} for a pattern, because it has [, * or ?; {advice}")
-    with _explain_errors(folder, advice):
-        builder = datasets.load_dataset_builder(str(folder.absolute()))
 
-    # Compare resolved paths, because `datasets` resolves the folder's.
-    splits = {
-        str(split): {Path(file).resolve() for file in files} for split, files in builder.config.data_files.items()
-    }
+    Args:
+        files: all files of the folder, among them the shards.
+    """
+    advice = f"name the files that you want by a pattern, such as '{folder}/NAME*'"
+    splits = _sort_into_splits(folder, files, advice)
     split = _choose_split(folder, splits, "", advice)
-    chosen = [shard for shard in shards if shard.resolve() in splits[split]]
-    others = [shard for shard in shards if not any(shard.resolve() in files for files in splits.values())]
+    chosen = [shard for shard in shards if shard in splits[split]]
+    others = [shard for shard in shards if not any(shard in members for members in splits.values())]
 
     # Among unrelated files, one called evaluation.jsonl would make the only split.
     if not chosen or (others and split != DEFAULT_SPLIT):
@@ -81,6 +77,30 @@ def choose_shards(folder: Path, shards: Sequence[Path]) -> list[Path]:
         example = others[0].relative_to(folder)
         _log.warning("%s: files of no split are not read: %d, such as %s; %s", folder, len(others), example, advice)
     return chosen
+
+
+def _sort_into_splits(folder: Path, files: Sequence[Path], advice: str) -> dict[str, set[Path]]:
+    """Return the files of each split, as `datasets` assigns them.
+
+    It would not enter a linked folder, and would take a folder's name with [ or * for a pattern. So it is shown a
+    temporary copy of the folder, in which each file is a link.
+    """
+    datasets = _import_datasets(folder)
+    with tempfile.TemporaryDirectory() as temporary, _explain_errors(folder, advice):
+        # `datasets` refuses a set that is made by a script, which it knows by the folder's name.
+        copy = Path(temporary).resolve() / "copy" / re.sub(r"[][*?]", "_", folder.resolve().name)
+        for file in (*files, *folder.glob(_HIDDEN_CARD)):
+            link = copy / file.relative_to(folder)
+            link.parent.mkdir(parents=True, exist_ok=True)
+            if file.exists():
+                link.symlink_to(file.resolve())
+            else:
+                link.touch()  # a broken link counts by its name, and is reported if it is read
+        names_by_split = datasets.load_dataset_builder(str(copy), cache_dir=temporary).config.data_files
+
+    return {
+        str(split): {folder / Path(name).relative_to(copy) for name in names} for split, names in names_by_split.items()
+    }
 
 
 def stream_hub_rows(name: HubName, advice: str) -> Generator[Row, None, None]:

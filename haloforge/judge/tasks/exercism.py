@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
@@ -12,7 +13,7 @@ from haloforge.core.errors import BadInput
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.languages.gnu.includes import is_header, is_source
 from haloforge.judge.languages.gnu.own_headers import join_header_and_source
-from haloforge.judge.tasks.folder_files import read_source
+from haloforge.judge.tasks.folder_files import read_source, refuse_gaps, walk_folders
 
 EXERCISE_CONFIG = Path(".meta", "config.json")
 _EXCLUDED_FOLDERS = (".meta", ".docs", ".approaches", ".articles", "target")
@@ -27,7 +28,7 @@ _TEST_FLAGS = {"c": "-DUNITY_SUPPORT_64 -DUNITY_INCLUDE_DOUBLE", "cpp": "-pthrea
 
 def find_exercises(folder: Path) -> list[Path]:
     """List the exercises in and below the folder. A track's `concepts` have the same config, but are only texts."""
-    with_config = [config.parent.parent for config in folder.rglob(str(EXERCISE_CONFIG))]
+    with_config = [inner for inner, _ in walk_folders(folder) if os.path.isfile(inner / EXERCISE_CONFIG)]
     return sorted(exercise for exercise in with_config if exercise.parent.name != "concepts")
 
 
@@ -94,12 +95,14 @@ def _find_language(name: str) -> str | None:
 
 
 def _read_files(folder: Path) -> dict[str, str]:
+    excluded = {folder / name for name in _EXCLUDED_FOLDERS}
+    paths = sorted(path for _, inner in walk_folders(folder, skip=excluded.__contains__) for path in inner)
+    refuse_gaps(paths)
+
     files = {}
-    for path in sorted(folder.rglob("*")):
-        relative = path.relative_to(folder)
-        if path.is_file() and relative.parts[0] not in _EXCLUDED_FOLDERS:
-            with suppress(UnicodeDecodeError):  # bytecode, or a built test
-                files[relative.as_posix()] = path.read_text(encoding="utf-8")
+    for path in filter(Path.is_file, paths):
+        with suppress(UnicodeDecodeError):  # bytecode, or a built test
+            files[path.relative_to(folder).as_posix()] = path.read_text(encoding="utf-8")
     return files
 
 

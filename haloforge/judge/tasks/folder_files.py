@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
@@ -17,15 +17,91 @@ _PREFERRED_LANGUAGES = ("cpp", "c", "python")
 """A reference solution is taken in one of these, if there is a choice: every machine has their tools."""
 
 
-def list_files(root: Path) -> list[Path]:
-    """List the files in and below the folder, except hidden ones, in the order of `sort_paths`."""
-    files = []
-    for folder, subfolders, names in os.walk(root):
-        subfolders[:] = [name for name in subfolders if not name.startswith((".", "__"))]
-        files += [Path(folder, name) for name in names if not name.startswith(".")]
-        if len(files) > MAX_FOLDER_FILES:
+def is_hidden(path: Path) -> bool:
+    """Whether a folder is one of those that tools keep for themselves, such as .git, __pycache__ and __MACOSX."""
+    return path.name.startswith((".", "__")) or path.name == "lost+found"
+
+
+def walk_folders(root: Path, skip: Callable[[Path], bool] = is_hidden) -> Iterator[tuple[Path, list[Path]]]:
+    """Yield (folder, its files) for `root` and each folder below it, also through symbolic links.
+
+    Pipes and devices are left out, because reading them may never end. A broken link and a folder that cannot be read
+    are listed as files, so that they do not vanish: see `explain_gap`.
+
+    Args:
+        skip: tells which folders not to enter.
+
+    Raises:
+        BadInput: there are too many files.
+    """
+    entry_count = 0
+    pending = [(root, (root.resolve(),))]  # each with the real paths of the folders where its way began or turned
+    while pending:
+        folder, route = pending.pop()
+        try:
+            entries = list(os.scandir(folder))
+        except OSError:
+            yield folder.parent, [folder]
+            continue
+
+        entry_count += len(entries)
+        if entry_count > MAX_FOLDER_FILES:
             raise BadInput(f"the folder {root} has more than {MAX_FOLDER_FILES:,} files; name a smaller one")
-    return sort_paths(files)
+
+        files = []
+        for entry in entries:
+            path = folder / entry.name
+            if not os.path.isdir(path):
+                if os.path.isfile(path) or not os.path.exists(path):
+                    files.append(path)
+            elif skip(path):
+                continue
+            elif not entry.is_symlink():
+                pending.append((path, route))
+            elif not _is_loop(path, route):
+                pending.append((path, (*route, folder.resolve())))
+        yield folder, files
+
+
+def _is_loop(link: Path, route: Sequence[Path]) -> bool:
+    """Whether the link leads to a folder from which it would be reached again."""
+    target = link.resolve()
+    return any(folder.is_relative_to(target) for folder in (*route, link.parent.resolve()))
+
+
+def walk_files(root: Path) -> Iterator[Path]:
+    """Yield the files of `walk_folders`, except hidden ones."""
+    for _, files in walk_folders(root):
+        yield from (file for file in files if not file.name.startswith("."))
+
+
+def list_files(root: Path) -> list[Path]:
+    """List the files of `walk_files` in the order of `sort_paths`."""
+    return sort_paths(walk_files(root))
+
+
+def explain_gap(path: Path) -> str:
+    """If one of the listed files stands for a folder whose content is unknown, say so. Otherwise return ""."""
+    if os.path.isfile(path) or path.suffix[1:].isalpha():  # a broken link such as 1.in is noticed when it is read
+        return ""
+    if os.path.islink(path) and not os.path.exists(path):
+        return f"{path} is a link to {os.readlink(path)}, which does not exist; restore or remove it"
+    return f"the folder {path} cannot be read; make it readable, or move it away"
+
+
+def refuse_gaps(files: Iterable[Path]) -> None:
+    """Raise BadInput if any of the listed files may hide input (see `explain_gap`)."""
+    for file in files:
+        if reason := explain_gap(file):
+            raise BadInput(reason)
+
+
+def drop_aliases(folders: Iterable[Path]) -> set[Path]:
+    """Return one path for each real folder, if possible not through a link such as `latest`."""
+    by_real_path: dict[Path, Path] = {}
+    for folder in sorted(set(folders), key=lambda path: (sum(map(os.path.islink, (path, *path.parents))), path)):
+        by_real_path.setdefault(folder.resolve(), folder)
+    return set(by_real_path.values())
 
 
 def sort_paths(files: Iterable[Path]) -> list[Path]:
@@ -68,12 +144,12 @@ def find_language(file: Path) -> str | None:
     return None if is_header or not file.is_file() else parse_language(file.suffix.removeprefix("."))
 
 
-def read_references(solutions: Sequence[Path]) -> Row:
+def read_references(solutions: Sequence[Path], read: Callable[[Path], str] = read_source) -> Row:
     """Return the fields with these solutions, as code blocks whose tags name their languages. The task names none."""
     blocks: dict[str, list[str]] = {}
     for file in solutions:
         if language := find_language(file):
-            blocks.setdefault(language, []).append(f"```{language}\n{read_source(file).rstrip()}\n```")
+            blocks.setdefault(language, []).append(f"```{language}\n{read(file).rstrip()}\n```")
 
     reference = next((blocks[language][0] for language in _PREFERRED_LANGUAGES if language in blocks), None)
     others = [block for same_language in blocks.values() for block in same_language if block != reference]

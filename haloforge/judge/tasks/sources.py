@@ -21,7 +21,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.launch import suggest_upload
 from haloforge.judge.tasks import data_sets, folders
 from haloforge.judge.tasks.files import OnBad, PlacedRow, check_rows, is_data_file, is_row_file, make_refusal, read_rows
-from haloforge.judge.tasks.folder_files import list_files, sort_paths
+from haloforge.judge.tasks.folder_files import drop_aliases, list_files, refuse_gaps, sort_paths, walk_files
 from haloforge.judge.tasks.hub_copies import fetch_rows
 from haloforge.judge.tasks.hub_copies import pin_commit as pin_commit
 from haloforge.judge.tasks.hub_copies import unpin_if_outdated as unpin_if_outdated
@@ -121,15 +121,21 @@ def find_base_folder(source: Path) -> Path:
 
 def has_shards(folder: Path) -> bool:
     """Whether the folder has files of rows. In a folder of exercises, such files are only a part of the tasks."""
-    return any(map(_is_shard, list_files(folder))) and not folders.has_tasks(folder)
+    return any(map(_is_shard, walk_files(folder))) and not folders.has_tasks(folder)
 
 
 def has_only_data(folder: Path) -> bool:
     """Whether the folder is a data set, and not a project that has some data among its files."""
     if data_sets.is_saved_set(folder):
         return True
-    files = [file for file in list_files(folder) if file.suffix not in _NOTE_SUFFIXES]
-    return bool(files) and all(_is_shard(file) or data_sets.is_bookkeeping(file) for file in files)
+
+    has_data = False
+    for file in walk_files(folder):  # a project's links may lead far, so stop at its first file
+        if _is_shard(file) or data_sets.is_bookkeeping(file):
+            has_data = True
+        elif file.suffix not in _NOTE_SUFFIXES:
+            return False
+    return has_data
 
 
 def list_source_files(source: Path) -> list[Path]:
@@ -150,8 +156,21 @@ def _list_shards(source: Path) -> list[Path]:
     if not source.is_dir():
         return _match_pattern(source)
 
-    shards = [file for file in list_files(source) if _is_shard(file)]
-    return shards if len(shards) == 1 else data_sets.choose_shards(source, shards)
+    files = list_distinct_files(source)
+    shards = [file for file in files if _is_shard(file)]
+    return shards if len(shards) == 1 else data_sets.choose_shards(source, files, shards)
+
+
+def list_distinct_files(folder: Path) -> list[Path]:
+    """List the files of a data set's folder, each once. Raises BadInput if some cannot be listed."""
+    files = list_files(folder)
+    refuse_gaps(files)
+    return _drop_aliased_files(files)
+
+
+def _drop_aliased_files(files: list[Path]) -> list[Path]:
+    real_folders = drop_aliases(file.parent for file in files)
+    return [file for file in files if file.parent in real_folders]
 
 
 def _match_pattern(path: Path) -> list[Path]:
@@ -161,8 +180,14 @@ def _match_pattern(path: Path) -> list[Path]:
 
     # The folders that exist are taken literally: their names may have brackets.
     root = next(folder for folder in path.parents if folder.is_dir())
-    matches = [root / name for name in glob.glob(str(path.relative_to(root)), root_dir=root, recursive=True)]
-    return sort_paths(file for file in matches if file.is_file() and (_is_shard(file) or _is_yaml(file)))
+    try:
+        matches = [root / name for name in glob.glob(str(path.relative_to(root)), root_dir=root, recursive=True)]
+    except RecursionError:
+        raise BadInput(f"the folders below {root} are nested too deeply for a pattern; name a folder") from None
+
+    # A broken link stays, so that reading it fails.
+    files = [file for file in matches if file.is_file() or not file.exists()]
+    return _drop_aliased_files(sort_paths(file for file in files if _is_shard(file) or _is_yaml(file)))
 
 
 def _find_common_folder(files: list[Path]) -> Path:

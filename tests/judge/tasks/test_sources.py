@@ -119,9 +119,7 @@ def test_a_row_means_the_same_in_a_shard_as_in_one_file(datasets):
 def test_brackets_in_the_name_of_a_folder_are_no_wildcard(datasets):
     write_shard("set [1]/0.jsonl", make_rows("a"))
     write_shard("set [1]/1.jsonl", make_rows("b"))
-    assert read_ids("set [1]/*.jsonl") == "ab"
-    with pytest.raises(BadInput, match="name the files that you want by a pattern"):
-        read_ids("set [1]")
+    assert read_ids("set [1]/*.jsonl") == read_ids("set [1]") == "ab"
 
 
 def test_a_bad_row_and_an_empty_shard_are_named(caplog):

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -19,83 +20,105 @@ from haloforge.judge.tasks.folder_files import (
     read_cases,
     read_references,
     read_source,
-    read_statement,
+    refuse_gaps,
 )
+from haloforge.judge.tasks.kattis_statements import fill_constants, write_prompt
 
 PACKAGE_CONFIG = "problem.yaml"
 _UNSUPPORTED_KINDS = ("interactive", "multi-pass", "submit-answer", "score")
 """Words in `type` or `validation` of problems that a verdict on a program's output cannot judge."""
+_PACKAGE_FOLDERS = ("data", "generators", "submissions")
 _GROUP_CONFIGS = ("testdata.yaml", "test_group.yaml")
 _DEFAULT_MEMORY_MB = 1024
 """The limit that Kattis's own tools apply if a package states none."""
-_MAX_SAMPLE_CHARACTERS = 2000
-"""A longer sample is not shown in the prompt."""
 
 
 def find_packages(files: Sequence[Path]) -> list[Path]:
-    return [file.parent for file in files if file.name == PACKAGE_CONFIG and (file.parent / "data").is_dir()]
+    """List the packages, also those whose data has yet to be generated, so that they are refused by name."""
+    folders = [file.parent for file in files if file.name == PACKAGE_CONFIG]
+    return [folder for folder in folders if any(os.path.lexists(folder / name) for name in _PACKAGE_FOLDERS)]
 
 
 def read_package(folder: Path, name: str) -> Row:
     """Read a package as a row. Raises BadInput, OSError."""
     config = _read_config(folder / PACKAGE_CONFIG)
-    kinds = f"{config.get('type', '')} {config.get('validation', '')}"
-    for kind in _UNSUPPORTED_KINDS:
-        if re.search(rf"\b{kind}\b", kinds):
-            raise BadInput(f"{PACKAGE_CONFIG} says {kind!r}; supported are problems whose output is right or wrong")
-    if (folder / "include").is_dir():
-        raise BadInput("it adds code to each submission (include/), which is not supported")
+    is_legacy = str(config.get("problem_format_version", "legacy")).startswith("legacy")
+    constants = _read_constants(config)
+    _refuse_unsupported(folder, config, is_legacy)
 
     sample_inputs = _list_inputs(folder / "data" / "sample")
     secret_inputs = _list_inputs(folder / "data" / "secret")
     if not secret_inputs:
         raise BadInput("data/secret has no .in files. If the package generates them, run its generators first")
-    inputs = [*sample_inputs, *secret_inputs]
-    cases = read_cases([(file, file.with_suffix(".ans")) for file in inputs])
 
+    # A task has one set of flags. Samples often lack those of the secret cases; then they are only shown.
+    flags = {file: _read_case_flags(file, folder, constants) for file in (*sample_inputs, *secret_inputs)}
+    secret_flags, *other_flags = sorted({flags[file] for file in secret_inputs})
+    if other_flags:
+        raise BadInput(f"its tests have different flags for the validator: {shorten([secret_flags, *other_flags])}")
+    judged_inputs = [file for file in flags if flags[file] == secret_flags]
+
+    submissions = sorted((folder / "submissions" / "accepted").glob("*"))
     return {
         "id": name,
-        "prompt": _find_statement(folder) + _format_samples(cases[: len(sample_inputs)]),
-        "tests": cases,
-        "validator_flags": _read_validator_flags(folder, config, inputs),
-        "checker": _read_checker(folder, config),
-        **read_references(sorted((folder / "submissions" / "accepted").glob("*"))),
+        "tests": read_cases([(file, file.with_suffix(".ans")) for file in judged_inputs]),
+        "prompt": write_prompt(folder, sample_inputs, constants, is_legacy),
+        "validator_flags": f"{config.get('validator_flags') or ''} {secret_flags}".strip(),
+        "checker": _read_checker(folder, config, constants),
+        **read_references(submissions, lambda file: fill_constants(read_source(file), constants)),
         **_read_limits(folder, config),
     }
 
 
-def _read_config(file: Path) -> dict[str, Any]:
+def _refuse_unsupported(folder: Path, config: dict[str, Any], is_legacy: bool) -> None:
+    kinds = f"{config.get('type', '')} {config.get('validation', '')}"
+    for kind in _UNSUPPORTED_KINDS:
+        if re.search(rf"\b{kind}\b", kinds):
+            raise BadInput(f"{PACKAGE_CONFIG} says {kind!r}; supported are problems whose output is right or wrong")
+
+    # In the legacy format, a validator gives scores only with `validation: custom score`. Since then, any may.
+    if "scoring" in kinds and not is_legacy and _has_validator(folder, config):
+        raise BadInput(
+            f"{PACKAGE_CONFIG} says 'scoring', so its output validator may accept a poor answer with a low score; "
+            "if it only tells right from wrong, set type: pass-fail"
+        )
+    if (folder / "include").is_dir():
+        raise BadInput("it adds code to each submission (include/), which is not supported")
+    if (folder / "static_validator").is_dir():
+        raise BadInput("it also judges the source of a submission (static_validator/), which is not supported")
+
+
+def _read_config(file: Path, constants: Mapping[str, str] | None = None) -> dict[str, Any]:
     from haloforge.core.strict_yaml import parse_yaml  # only such folders need PyYAML
 
-    config = parse_yaml(read_any_text(file, "settings"), str(file)) or {}
+    config = parse_yaml(fill_constants(read_any_text(file, "settings"), constants or {}), str(file)) or {}
     if not isinstance(config, dict):
         raise BadInput(f"{file} has {shorten(config)}; expected keys and values")
     return config
 
 
+def _read_constants(config: dict[str, Any]) -> dict[str, str]:
+    """Map each spelling of a constant to its text: `k`, `k.value`, and a variant such as `k.tex`."""
+    declared = config.get("constants") or {}
+    if not isinstance(declared, dict):
+        raise BadInput(f"constants in {PACKAGE_CONFIG} is {shorten(declared)}; expected names and values")
+
+    constants = {}
+    for name, value in declared.items():
+        variants = value if isinstance(value, dict) else {"value": value}
+        if variants.get("value") is None:
+            raise BadInput(f"the constant {name} in {PACKAGE_CONFIG} has no value")
+        constants[str(name)] = str(variants["value"])
+        constants |= {f"{name}.{variant}": str(text) for variant, text in variants.items()}
+    return constants
+
+
 def _list_inputs(folder: Path) -> list[Path]:
-    return [file for file in list_files(folder) if file.suffix == ".in"]
-
-
-def _find_statement(folder: Path) -> str:
-    """Return the statement in Markdown or LaTeX, in English if there is a choice."""
-    statements = [file for file in sorted(folder.glob("*statement/problem*")) if file.suffix in (".md", ".tex")]
-    if not statements:
-        raise BadInput("it has no problem.md or problem.tex in statement/ or problem_statement/")
-
-    file = next((file for file in statements if file.stem in ("problem", "problem.en")), statements[0])
-    text = read_statement(file)
-    if file.suffix == ".tex":  # authors keep notes on the solution in comments
-        text = re.sub(r"(?m)^[ \t]*%.*\n?|(?<!\\)%.*", "", text)
-    return text.strip() + "\n"
-
-
-def _format_samples(samples: Sequence[Row]) -> str:
-    parts = []
-    for sample in samples:
-        if len(sample["input"]) + len(sample["output"]) <= _MAX_SAMPLE_CHARACTERS:
-            parts += [f"\nSample {key}:\n```text\n{sample[key].rstrip()}\n```\n" for key in ("input", "output")]
-    return "".join(parts)
+    if not os.path.lexists(folder):
+        return []
+    files = list_files(folder)
+    refuse_gaps(files)
+    return [file for file in files if file.suffix == ".in"]
 
 
 def _read_limits(folder: Path, config: dict[str, Any]) -> Row:
@@ -112,30 +135,35 @@ def _read_limits(folder: Path, config: dict[str, Any]) -> Row:
     return {"time_limit_s": seconds, "memory_mb": limits.get("memory", _DEFAULT_MEMORY_MB)}
 
 
-def _read_validator_flags(folder: Path, config: dict[str, Any], inputs: Sequence[Path]) -> str:
-    """Return the package's flags, followed by those of its groups of tests, which must all have the same."""
-    group_flags = {_read_group_flags(group, folder) for group in {file.parent for file in inputs}}
-    if len(group_flags) > 1:
-        raise BadInput(f"its groups of tests have different flags for the validator: {shorten(sorted(group_flags))}")
-    return f"{config.get('validator_flags') or ''} {group_flags.pop()}".strip()
+def _read_case_flags(input_file: Path, package: Path, constants: Mapping[str, str]) -> str:
+    """Return a case's flags for the validator. Raises BadInput if the program needs more than its standard input."""
+    groups = [group for group in input_file.parents if group.is_relative_to(package / "data")]
+    config_files = [input_file.with_suffix(".yaml"), *(group / name for group in groups for name in _GROUP_CONFIGS)]
+
+    # A case inherits the settings that it lacks from the groups above it.
+    settings: dict[str, Any] = {}
+    for file in filter(Path.is_file, config_files):
+        config = _read_config(file, constants)
+        config.setdefault("output_validator_args", config.get("output_validator_flags"))
+        settings = {key: value for key, value in config.items() if value is not None} | settings
+
+    case = input_file.relative_to(package).with_suffix("")
+    if settings.get("args"):
+        raise BadInput(f"the case {case} gives the program arguments (args), which is not supported")
+    if input_file.with_suffix(".files").is_dir():
+        raise BadInput(f"the case {case} gives the program files ({case.name}.files/), which is not supported")
+
+    flags = settings.get("output_validator_args", "")
+    return shlex.join(map(str, flags)) if isinstance(flags, list) else str(flags)
 
 
-def _read_group_flags(group: Path, package: Path) -> str:
-    """Return the flags of a group of tests. It inherits them from the folders above it."""
-    while group != package:
-        for file in filter(Path.is_file, (group / name for name in _GROUP_CONFIGS)):
-            config = _read_config(file)
-            flags = config.get("output_validator_args", config.get("output_validator_flags"))
-            if flags is not None:
-                return shlex.join(map(str, flags)) if isinstance(flags, list) else str(flags)
-        group = group.parent
-    return ""
+def _has_validator(folder: Path, config: dict[str, Any]) -> bool:
+    return "custom" in str(config.get("validation")) or os.path.lexists(folder / "output_validator")
 
 
-def _read_checker(folder: Path, config: dict[str, Any]) -> Row | None:
+def _read_checker(folder: Path, config: dict[str, Any], constants: Mapping[str, str]) -> Row | None:
     """Read the package's output validator, or return None if it uses the default one."""
-    is_custom = "custom" in str(config.get("validation")) or (folder / "output_validator").is_dir()
-    if not is_custom:
+    if not _has_validator(folder, config):
         return None
 
     files = [file for name in ("output_validator", "output_validators") for file in list_files(folder / name)]
@@ -146,7 +174,7 @@ def _read_checker(folder: Path, config: dict[str, Any]) -> Row | None:
 
     language = find_language(sources[0])
     code = _inline_headers(sources[0], set()) if language in ("c", "cpp") else read_source(sources[0])
-    return {"language": language, "code": code, "protocol": "kattis"}
+    return {"language": language, "code": fill_constants(code, constants), "protocol": "kattis"}
 
 
 def _inline_headers(file: Path, seen: set[Path]) -> str:

@@ -15,13 +15,7 @@ from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.judge.verifiers import get_verifier
-
-
-def write_files(folder, files):
-    for name, text in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_bytes(text if isinstance(text, bytes) else text.encode())
-    return folder
+from tests.support.task_folders import write_files
 
 
 @pytest.fixture(scope="module")
@@ -152,7 +146,11 @@ def test_stats_and_split_take_a_folder_and_name_the_tasks_that_they_leave_out(tm
         ({"problem.yaml": "validation: custom interactive"}, "interactive"),
         ({"problem.yaml": "limits: [1"}, "not valid YAML"),
         ({"data/secret/11.in": ""}, r"11\.ans is missing"),
-        ({"data/secret/testdata.yaml": "output_validator_flags: case_sensitive"}, "different flags"),
+        (
+            {"data/secret/group/testdata.yaml": "output_validator_flags: case_sensitive"}
+            | {"data/secret/1.in": "", "data/secret/1.ans": ""},
+            "different flags",
+        ),
         ({"output_validators/check/more.c": ""}, "one source file"),
     ],
 )

@@ -1,6 +1,8 @@
 """Crash-safe writing of files, folders and rows, and a file lock that names its holder.
 
-A file or folder is written under a temporary name and then renamed, so nobody ever sees half of it.
+A file or folder is written under a temporary name and then renamed, so nobody ever sees half of it. The name is
+locked, so two processes never write into one file, and it is always the same, so the next attempt removes what a killed
+one has left.
 Rows are appended one by one. A crash can leave the last row incomplete, and readers then skip it.
 """
 
@@ -8,15 +10,16 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import itertools
 import os
 import shutil
 import socket
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import IO, Any
 
-from haloforge.core.errors import HaloforgeError, RunStopped, find_first_error
+from haloforge.core.errors import BadInput, HaloforgeError, RunStopped, find_first_error
 from haloforge.core.escapes import format_json
 from haloforge.core.long_numbers import from_json
 
@@ -83,15 +86,26 @@ def replace_file(path: Path, sync: bool = True) -> Iterator[IO[str]]:
     """
     temp_path = path.with_name(f".{path.name}.part")
     try:
-        with temp_path.open("w", encoding="utf-8") as file:
-            yield file
+        with _lock_temporary_file(temp_path, wait=True):
+            with temp_path.open("w", encoding="utf-8") as file:
+                yield file
+                file.flush()
+                if sync:
+                    os.fsync(file.fileno())
+            temp_path.replace(path)
+    except OSError as e:
+        if e.errno in (errno.ENOSPC, errno.EDQUOT) and e.filename in (None, str(temp_path)):
+            e.filename = str(path)  # the error of a write names no file
+        raise
+
+
+def replace_files(lines_by_path: Mapping[Path, Iterable[str]]) -> None:
+    """Write files that belong together. None is replaced unless all could be written."""
+    with ExitStack() as unfinished:
+        for path in sorted(lines_by_path):  # in one order, so that two processes cannot wait for each other
+            file = unfinished.enter_context(replace_file(path))
+            file.writelines(lines_by_path[path])
             file.flush()
-            if sync:
-                os.fsync(file.fileno())
-        temp_path.replace(path)
-    finally:
-        with suppress(OSError):
-            temp_path.unlink(missing_ok=True)
 
 
 def write_text(path: Path, text: str, sync: bool = True) -> None:
@@ -109,18 +123,29 @@ def make_folder(folder: Path, shared: bool = False, sync: bool = True) -> Iterat
             has a path of its own, and the first to finish wins. Otherwise the new folder replaces an earlier one.
         sync: as for `replace_folder`.
     """
-    pid_suffix = f".{os.getpid()}" if shared else ""
-    temp_path = folder.with_name(f".{folder.name}{pid_suffix}.part")
     folder.parent.mkdir(parents=True, exist_ok=True)
-    shutil.rmtree(temp_path, ignore_errors=True)
-    try:
-        yield temp_path
-        if shared:
-            rename_if_absent(temp_path, folder)
-        else:
-            replace_folder(temp_path, folder, sync)
-    finally:
+    with _take_free_number(folder) if shared else nullcontext("") as number:
+        temp_path = folder.with_name(f".{folder.name}{number}.part")
         shutil.rmtree(temp_path, ignore_errors=True)
+        try:
+            yield temp_path
+            if shared:
+                rename_if_absent(temp_path, folder)
+            else:
+                replace_folder(temp_path, folder, sync)
+        finally:
+            shutil.rmtree(temp_path, ignore_errors=True)
+
+
+@contextmanager
+def _take_free_number(folder: Path) -> Iterator[str]:
+    """Yield the first of the suffixes .0, .1, … that no other maker of this folder holds."""
+    with ExitStack() as held:
+        for number in itertools.count():
+            with suppress(BlockingIOError):
+                held.enter_context(_lock_temporary_file(folder.with_name(f".{folder.name}.{number}.lock")))
+                break
+        yield f".{number}"
 
 
 def write_shared_folder(folder: Path, files: Mapping[str, bytes]) -> None:
@@ -236,6 +261,47 @@ class RowFile:
 
 
 # ── locks ───────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+@contextmanager
+def hold_output(path: Path) -> Iterator[None]:
+    """Keep other commands from writing this file or folder while the block runs. Raises BadInput if one is at it."""
+    with ExitStack() as held:
+        with stop_on_write_error(path):
+            path.parent.mkdir(parents=True, exist_ok=True)
+            try:
+                held.enter_context(_lock_temporary_file(path.with_name(f".{path.name}.lock")))
+            except BlockingIOError:
+                raise BadInput(f"another command is writing {path}; wait for it, or choose another --output") from None
+        yield
+
+
+@contextmanager
+def _lock_temporary_file(path: Path, wait: bool = False) -> Iterator[None]:
+    """Create and lock a file, and remove it afterwards unless it has been renamed.
+
+    Raises:
+        BlockingIOError: another process or thread holds it, and `wait` is off.
+    """
+    while True:
+        with path.open("ab") as file:
+            fcntl.flock(file, fcntl.LOCK_EX if wait else fcntl.LOCK_EX | fcntl.LOCK_NB)
+            try:
+                if _is_named(file, path):  # if not, the last holder has renamed or removed it in the meantime
+                    yield
+                    return
+            finally:
+                with suppress(OSError):
+                    if _is_named(file, path):
+                        path.unlink()
+                fcntl.flock(file, fcntl.LOCK_UN)  # closing would not unlock it while a forked child lives
+
+
+def _is_named(file: IO[bytes], path: Path) -> bool:
+    try:
+        return os.path.samestat(os.fstat(file.fileno()), path.stat())
+    except FileNotFoundError:
+        return False
 
 
 class LockHeld(Exception):

@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import signal
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
 import pytest
 
 from haloforge.core import files
-from haloforge.core.errors import RunStopped
+from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.files import (
     FileLock,
     LockHeld,
     RowFile,
     find_lock_holder,
+    hold_output,
     make_folder,
     name_this_process,
     replace_file,
+    replace_files,
     stop_on_disk_error,
     write_text,
 )
@@ -144,3 +148,44 @@ def test_a_librarys_own_error_for_a_full_disk_is_recognised(tmp_path, monkeypatc
     advice = f"cannot write {tmp_path}: No space left on device; make room"
     with pytest.raises(raised, match=advice if raised is RunStopped else words), stop_on_disk_error(tmp_path):
         raise RuntimeError(words)
+
+
+def test_two_writers_of_one_file_take_turns(tmp_path):
+    path = tmp_path / "rows.jsonl"
+    second = threading.Thread(target=write_text, args=(path, "second\n"))
+    with replace_file(path) as first:
+        first.write("the first, which is longer\n")
+        first.flush()
+        second.start()
+        second.join(0.2)
+        assert not path.exists()
+    second.join()
+    assert (path.read_text(), os.listdir(tmp_path)) == ("second\n", ["rows.jsonl"])
+
+
+def test_an_output_has_one_holder_at_a_time_and_a_killed_one_does_not_count(tmp_path):
+    path = tmp_path / "rows.jsonl"
+    killed("held = hold_output(Path(sys.argv[1])); held.__enter__()", path)
+    with hold_output(path), pytest.raises(BadInput, match=f"another command is writing {path}"), hold_output(path):
+        pass
+    assert os.listdir(tmp_path) == []
+
+
+def test_a_full_disk_names_the_file_and_replaces_none_of_those_that_belong_together(tmp_path):
+    def fill_disk():
+        yield "new"
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    write_text(tmp_path / "a", "old")
+    with pytest.raises(RunStopped, match=f"cannot write {tmp_path}/b: No space"), stop_on_disk_error():
+        replace_files({tmp_path / "a": ["new"], tmp_path / "b": fill_disk()})
+    assert ((tmp_path / "a").read_text(), os.listdir(tmp_path)) == ("old", ["a"])
+
+
+def test_the_next_maker_of_a_shared_folder_removes_what_a_killed_one_left(tmp_path):
+    folder = tmp_path / "copy"
+    killed("made = make_folder(Path(sys.argv[1]), shared=True); made.__enter__().mkdir()", folder)
+    with make_folder(folder, shared=True) as first, make_folder(folder, shared=True) as second:
+        first.mkdir()
+        second.mkdir()
+    assert os.listdir(tmp_path) == ["copy"]

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.files import RowFile
+from haloforge.core.files import RowFile, hold_output
 from haloforge.core.ownership import has_rows_with, require_own_file
 from haloforge.data.audit import audit
 from haloforge.data.generating.backends import Backend, TokenBudget
@@ -92,7 +92,8 @@ class TrainingDataGenerator:
     def generate_all(self, path: str | Path) -> Generated:
         """Write the tasks to `path`, and what was refused to NAME.rejected.jsonl beside it, each as it comes."""
         self.judge.verifier.prepare([self.spec.language])
-        return asyncio.run(self._generate(Path(path)))
+        with hold_output(Path(path)):
+            return asyncio.run(self._generate(Path(path)))
 
     def wishes(self) -> list[TaskRequest]:
         """Return a request for each task of the topic. The categories take turns, so that a prefix covers them all."""
@@ -112,7 +113,6 @@ class TrainingDataGenerator:
         require_own_file(rejected_file.path, lambda file: has_rows_with(file, "reply"))
 
         # Resume: skip the requests that an earlier command has kept or rejected.
-        path.parent.mkdir(parents=True, exist_ok=True)
         rows = list(kept_file.read())
         done = {str(row.get("wish")) for row in (*rows, *rejected_file.read())}
         known_ngrams = [list_ngrams(str(row["prompt"])) for row in rows]

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from haloforge.core import records as r
 from haloforge.core.errors import RunStopped
-from haloforge.core.files import RowFile
+from haloforge.core.files import RowFile, hold_output
 from haloforge.core.ownership import has_rows_with, require_own_file
 from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Task, Turn, VerifyResult
 from haloforge.data.generating import get_backend
@@ -99,6 +99,10 @@ class Teacher:
     async def answer(self, tasks: Sequence[Task], at_once: int, quiet: bool = False) -> None:
         """Ask for the missing answers. Raises BadInput or MissingTool up front, and RunStopped if the service fails."""
         self._judge.check(tasks)
+        with hold_output(self._rows.path):
+            await self._answer_pending(tasks, at_once, quiet)
+
+    async def _answer_pending(self, tasks: Sequence[Task], at_once: int, quiet: bool) -> None:
         done, failures = self._read_earlier_results()
         given_up = {id_ for id_, tries in failures.items() if len(tries) >= TRIES}
         pending = [task for task in tasks if task.id not in done and task.id not in given_up]
@@ -114,7 +118,6 @@ class Teacher:
                 stage.solved += passed
                 stage.done += 1
 
-        self._rows.path.parent.mkdir(parents=True, exist_ok=True)
         with closing(self._rows), closing(self._rejected):
             async with show_progress(quiet) as listeners, self._backend:
                 stage = Stage(

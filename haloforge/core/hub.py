@@ -7,6 +7,7 @@ import json
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from http import HTTPStatus
 
 from haloforge.core.errors import BadInput, RunStopped
 
@@ -16,7 +17,7 @@ HUB_TIMEOUT_S = 20.0
 
 
 class HubUnreachable(BadInput):
-    """The hub cannot be reached."""
+    """The hub cannot be reached, or does not serve for the moment."""
 
 
 def is_hub_id(name: str) -> bool:
@@ -64,7 +65,10 @@ def translate_hub_errors(name: str, kind: str, otherwise: str) -> Iterator[None]
             raise RunStopped(f"the download of {name} broke off; repeat the command to go on with it") from e
         cause = e.__cause__ if isinstance(e, LocalEntryNotFoundError) else e
         if isinstance(cause, HfHubHTTPError):
-            raise BadInput(f"the hub refuses {name}: {str(cause).splitlines()[0]}; try again later") from e
+            status = cause.response.status_code
+            is_outage = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.TOO_MANY_REQUESTS
+            error_class = HubUnreachable if is_outage else BadInput
+            raise error_class(f"the hub refuses {name}: {str(cause).splitlines()[0]}; try again later") from e
         raise no_network from e
     except Exception as e:
         if type(e).__module__.split(".")[0] in ("httpx", "httpx2", "httpcore", "httpcore2"):

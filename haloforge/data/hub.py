@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import hashlib
 import logging
+import re
 import shlex
 import urllib.request
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -22,6 +24,8 @@ from haloforge.core.files import stop_on_write_error, write_shared_folder
 from haloforge.core.hub import HUB_TIMEOUT_S, HubUnreachable, translate_hub_errors
 
 log = logging.getLogger("haloforge")
+
+_SHARD_NAME = re.compile(r"(?P<split>.*)-\d+-of-(?P<total>\d+)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +61,19 @@ def fetch_files(source: HubSource) -> Iterator[Path]:
         )
     for number, name in enumerate(names, start=1):
         yield fetch_file(source, name, f"{number} of {len(names)}")
+    _require_all_shards(source, names)  # only now, since the first rows need only the first files
+
+
+def _require_all_shards(source: HubSource, names: Sequence[str]) -> None:
+    """Raise BadInput if a shard is missing. Without the hub the names come from its cache, which may have only some."""
+    shards = filter(None, map(_SHARD_NAME.match, names))
+    counts = Counter((shard["split"], int(shard["total"])) for shard in shards)
+    for (split, total), count in counts.items():
+        if count < total:
+            raise BadInput(
+                f"the hub cannot be reached, and its cache here has only {count} of the {total} files {split}-* of "
+                f"{source.repo}; repeat the command with a network, or take the first rows with --limit"
+            )
 
 
 def _list_files(source: HubSource) -> list[str]:

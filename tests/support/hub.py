@@ -33,7 +33,7 @@ class Hub:
     """Sizes that it claims for files, in place of the true ones. A file that is only here is listed, but missing."""
 
     fault: str | None = None
-    """What becomes of a repository's description: `cut off`, `empty`, `a web page` or `silent`."""
+    """What becomes of a repository's description: `cut off`, `empty`, `a web page`, `silent` or `503`."""
 
     sent_bytes: int = 0
     """How much it has sent of all files together."""
@@ -97,6 +97,8 @@ def hub(repositories: Repositories) -> Iterator[Hub]:
             revision = rest[1] if rest[1:] else ""
             commit = revision if len(revision) == len(COMMIT) else server.heads.get(repository, COMMIT)
             files = server.commits[commit] if commit in server.commits else repositories[repository]
+            if server.fault == "503":
+                return self.answer(503, b"{}")
             if files is None:
                 return self.refuse(403, "GatedRepo")
             if api and rest[:1] == ["tree"]:

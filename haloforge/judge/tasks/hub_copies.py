@@ -8,10 +8,12 @@ from __future__ import annotations
 import base64
 import hashlib
 import logging
+import math
 import os
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
-from itertools import islice
+from itertools import islice, product
 from pathlib import Path
 
 from haloforge.core import paths
@@ -28,6 +30,8 @@ _log = logging.getLogger(__name__)
 
 NEWS_TIMEOUT_S = 3.0
 """A run needs no hub to resume, so it waits only this long to hear of a newer commit."""
+_ALL_ROWS = "all"
+"""The folder of a whole copy. That of the first ten rows is called first-10."""
 
 
 def pin_commit(name: str, earlier: str | None = None) -> str:
@@ -40,7 +44,8 @@ def pin_commit(name: str, earlier: str | None = None) -> str:
         return earlier
     if not is_hub_name(name) or COMMIT_OPTION in name:
         return name
-    return name + COMMIT_OPTION + _find_commit(parse_hub_name(name), name)
+    # The caller may go on to need only the first rows, so any copy is better than none.
+    return name + COMMIT_OPTION + _find_commit(parse_hub_name(name), name, limits=(None, 1))
 
 
 def unpin_if_outdated(pinned: str) -> str:
@@ -66,31 +71,55 @@ def fetch_rows(text: str, limit: int | None = None) -> Path:
         RunStopped: the disk is full.
     """
     name = parse_hub_name(text)
-    name = replace(name, commit=name.commit or _find_commit(name, text))
+    name = replace(name, commit=name.commit or _find_commit(name, text, limits=(limit,)))
     if limit and not _locate_copy(name).is_file():
-        name = replace(name, limit=min(limit, name.limit or limit))
+        name = _apply_limit(name, limit)
 
     file = _locate_copy(name)
     if not file.is_file():
-        _log.info("fetching the rows of %s at commit %s into %s", name.repo, name.commit[:8], file)
+        longer_copy = _find_sufficient_copy(name)
         with stop_on_write_error(file), make_folder(file.parent, shared=True) as folder:
             folder.mkdir()
-            _write_rows(name, folder / file.name)
+            if longer_copy:
+                with longer_copy.open(encoding="utf-8", newline="\n") as lines, replace_file(folder / file.name) as out:
+                    out.writelines(islice(lines, name.limit))
+            else:
+                _log.info("fetching the rows of %s at commit %s into %s", name.repo, name.commit[:8], file)
+                _write_rows(name, folder / file.name)
     return file
 
 
-def _find_commit(name: HubName, text: str) -> str:
-    """Ask the hub for the revision's commit. If it cannot be reached, return the commit that was last fetched."""
+def _apply_limit(name: HubName, limit: int | None) -> HubName:
+    return replace(name, limit=min(limit, name.limit or limit)) if limit else name
+
+
+def _find_sufficient_copy(name: HubName) -> Path | None:
+    """Return a stored file of the name's commit that has all the rows that the name selects, and perhaps more."""
+    for file in sorted((_locate_commits(name) / name.commit).glob("[!.]*/*.jsonl")):
+        part = file.parent.name
+        rows = math.inf if part == _ALL_ROWS else int(part.removeprefix("first-"))
+        if rows >= (name.limit or math.inf):
+            return file
+    return None
+
+
+def _find_commit(name: HubName, text: str, limits: Sequence[int | None]) -> str:
+    """Ask the hub for the revision's commit. Without the hub, return the last one whose copy has enough rows.
+
+    Args:
+        limits: the numbers of rows that would do, the best first. None means all that the name selects.
+    """
     try:
         with suggest_upload(text):
             return _ask_for_commit(name, HUB_TIMEOUT_S)
     except BadInput as e:
-        commits = [*_locate_commits(name).glob("*")] if isinstance(e, HubUnreachable) else []
-        fetched = [folder for folder in commits if any(folder.glob("[!.]*"))]
-        if fetched:
-            commit = max(fetched, key=os.path.getmtime).name
-            _log.warning("the hub cannot be reached; using the copy of %s at commit %s", name.repo, commit[:8])
-            return commit
+        folders = _locate_commits(name).glob("*") if isinstance(e, HubUnreachable) else []
+        commits = [folder.name for folder in sorted(folders, key=os.path.getmtime, reverse=True)]
+        for limit, commit in product(limits, commits):
+            if copy := _find_sufficient_copy(replace(_apply_limit(name, limit), commit=commit)):
+                what = "the copy" if copy.parent.name == _ALL_ROWS else "the stored first rows"
+                _log.warning("the hub cannot be reached; using %s of %s at commit %s", what, name.repo, commit[:8])
+                return commit
         if text.startswith(SCHEME) or text != name.repo:
             raise
         raise BadInput(f"{text!r} not found as a path in {Path.cwd()} or {paths.home()}, nor as a hub id: {e}") from e
@@ -115,7 +144,7 @@ def _locate_commits(name: HubName) -> Path:
 
 
 def _locate_copy(name: HubName) -> Path:
-    part = f"first-{name.limit}" if name.limit else "all"
+    part = f"first-{name.limit}" if name.limit else _ALL_ROWS
     return _locate_commits(name) / name.commit / part / f"{name.stem}.jsonl"
 
 

@@ -240,3 +240,19 @@ def test_commands_and_functions_take_a_hub_id_and_write_into_the_working_directo
     turns = [{"role": "user", "content": "你好"}, {"role": "assistant", "content": "Hello"}]
     server.push("lab/chats", {"train.parquet": as_parquet([{"messages": turns}])})
     assert [(row.prompt, row.completion) for row in call(read_sft_rows, "lab/chats")] == [("你好", "Hello")]
+
+
+def test_during_an_outage_the_last_whole_copy_serves_although_a_newer_commit_has_its_first_rows(
+    call, server, monkeypatch
+):
+    server.push("lab/busy", {"train.jsonl": as_jsonl(make_rows("a", "b", "c"))})
+    whole = call(read_prompts, "lab/busy")
+    pinned = call(pin_commit, "lab/busy")
+    server.push("lab/busy", {"train.jsonl": as_jsonl(make_rows("d", "e", "f"))})
+    first = call(read_prompts, "lab/busy:limit=1")
+
+    monkeypatch.setattr(server, "fault", "503")
+    assert call(read_prompts, "lab/busy") == whole
+    assert call(pin_commit, "lab/busy") == pinned
+    assert call(read_prompts, "lab/busy:limit=2") == whole[:2]
+    assert [task.id for task in first] == ["d"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -16,6 +17,11 @@ MAX_YAML_VALUES = 100_000
 """Each use of a YAML alias counts again, because a few lines of aliases can expand to billions of values."""
 MAX_YAML_CHARACTERS = 16_000_000
 """The limit of a text, and of its values with all aliases written out. PyYAML reads about a million a second."""
+
+_NO_BREAK_SPACES = "\u00a0\u2007\u202f"
+_SPACE_IN_KEY = re.compile(rf"(?:-|[\w.-]+:)?[{_NO_BREAK_SPACES}]")
+"""Matches such a space where it indents a line, or follows a list's dash or a key's colon."""
+_SPACE_BEFORE_COMMENT = re.compile(rf"[{_NO_BREAK_SPACES}]#")
 
 
 def parse_yaml(text: str, source: str) -> Any:
@@ -47,6 +53,19 @@ class StrictLoader(yaml.SafeLoader):
 
     _values = 0
     _characters = 0
+
+    def fetch_plain(self) -> None:
+        """Scan an unquoted text. Web pages put no-break spaces into what is copied, and to YAML these are letters."""
+        may_be_key = self.allow_simple_key
+        super().fetch_plain()
+
+        token = self.tokens[-1]
+        if (may_be_key and _SPACE_IN_KEY.match(token.value)) or _SPACE_BEFORE_COMMENT.search(token.value):
+            raise yaml.YAMLError(
+                f"line {token.start_mark.line + 1} has a no-break space, which YAML does not take for a space; "
+                "type a plain space in its place"
+            )
+        token.value = token.value.strip(f" \n{_NO_BREAK_SPACES}")
 
     def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
         is_alias = self.check_event(yaml.AliasEvent)

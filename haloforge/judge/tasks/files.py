@@ -47,6 +47,7 @@ MAX_ROW_NESTING = 100
 MAX_ROWS = 10_000_000
 """The most rows that a file may have."""
 PROGRESS_EVERY_S = 5.0
+_LINE_CHUNK_BYTES = 16 << 20
 
 _TOO_DEEP_MESSAGE = f"lists and objects are nested more than {MAX_ROW_NESTING} levels deep"
 _NEXT_VALUE = re.compile(r"[^\s,\ufeff]")
@@ -147,7 +148,10 @@ def read_text_rows(file: io.BufferedReader, path: Path, what: str, on_bad: OnBad
     first_character = head.lstrip(b"\xef\xbb\xbf \t\r\n")[:1]
     # UTF-8 JSON Lines can be streamed. Everything else is decoded whole.
     if not is_table and first_character != b"[" and detect_encoding(head) in ("utf-8", "utf-8-sig"):
-        yield from _read_json_lines(file, what, path, on_bad)
+        try:
+            yield from _read_json_lines(file, what, path, on_bad)
+        except MemoryError:
+            raise BadInput(f"the {what} file {path} has a row that does not fit into memory; remove it") from None
         return
 
     text = decode_text(file.read(), what, path)
@@ -180,9 +184,7 @@ _decoder = json.JSONDecoder(parse_int=read_number, object_pairs_hook=_make_objec
 def _read_json_lines(file: Any, what: str, path: Path, on_bad: OnBad) -> Iterator[tuple[str, Any]]:
     line_number = 0
     is_past_first_row = False
-    while data := file.readline(MAX_ROW_BYTES):
-        if len(data) == MAX_ROW_BYTES:
-            raise BadInput(f"{path}, line {line_number + 1} has more than {MAX_ROW_BYTES >> 30} GiB")
+    while data := _read_line(file, f"{path}, line {line_number + 1}"):
         try:
             line = decode_unicode(data).lstrip("\ufeff \t\r\n")
         except UnicodeDecodeError as e:
@@ -202,6 +204,25 @@ def _read_json_lines(file: Any, what: str, path: Path, on_bad: OnBad) -> Iterato
                     return
                 on_bad(f"line {line_number}", str(e))
             is_past_first_row = True
+
+
+def _read_line(file: Any, place: str) -> bytes:
+    """Return the next line. Raises BadInput if it is too long, without keeping it in memory if the file can seek."""
+    chunks = []
+    size = 0
+    while chunk := file.readline(_LINE_CHUNK_BYTES):
+        size += len(chunk)
+        if size >= MAX_ROW_BYTES:
+            raise BadInput(f"{place} has more than {MAX_ROW_BYTES >> 30} GiB")
+        if size <= _LINE_CHUNK_BYTES or not file.seekable():
+            chunks.append(chunk)
+        if chunk.endswith(b"\n"):
+            break
+
+    if size > _LINE_CHUNK_BYTES and file.seekable():
+        file.seek(-size, io.SEEK_CUR)
+        chunks = [file.read(size)]
+    return b"".join(chunks)
 
 
 def _continues_on_next_line(error: BadInput, text: str, file: Any) -> bool:

@@ -224,3 +224,16 @@ def test_a_field_that_another_overrides_is_named_once(tmp_path, caplog, more, re
     (path := tmp_path / "a.jsonl").write_text("\n".join(map(json.dumps, rows)))
     read_prompts(path)
     assert caplog.text.count(f"{read!r} is read, and {other!r} is not") == 1
+
+
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+def test_a_line_may_be_longer_than_what_is_read_at_once_but_not_than_the_limit(tmp_path, monkeypatch, pack):
+    rows = [{"text": "x" * size} for size in (1, 4, 5, 70, 2)]
+    path = tmp_path / "rows.jsonl"
+    path.write_bytes(pack("\n".join(map(json.dumps, rows)).encode()))
+    monkeypatch.setattr("haloforge.judge.tasks.files._LINE_CHUNK_BYTES", 16)
+    assert [row for _, row in read_rows(path, "tasks")] == rows
+
+    monkeypatch.setattr("haloforge.judge.tasks.files.MAX_ROW_BYTES", 64)
+    with pytest.raises(BadInput, match="line 4 has more than"):
+        list(read_rows(path, "tasks"))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -33,6 +34,7 @@ from haloforge.jobs.restarts import RunWatch, run_with_restarts
 from haloforge.model.prompt_format import record_prompt_format
 from haloforge.progress.listeners import log_to_file
 from haloforge.progress.stages import Stage
+from haloforge.progress.start_limit import CHECKING, LOADING, limit_start
 from haloforge.progress.terminal import show
 from haloforge.run.folders.output import METRICS_KEYS, list_named_paths
 from haloforge.run.folders.sft import LOG_FILE, SftFolder
@@ -76,9 +78,10 @@ def run_job(
         fresh: move an earlier training in the folder aside.
         checkpoint: the one to resume from. None: the newest complete one, if there is any.
     """
-    config, prepared, folder = _check_inputs(resolved, fresh, checkpoint, deadline)
-    warn_of_idle_settings(config, (deadline is None, "training.deadline_decay", "without --hours"))
-    prepared.start.fetch_weights()
+    with limit_start(deadline, CHECKING):
+        config, prepared, folder = _check_inputs(resolved, fresh, checkpoint, deadline)
+        warn_of_idle_settings(config, (deadline is None, "training.deadline_decay", "without --hours"))
+        prepared.start.fetch_weights()
 
     with folder.hold(fresh), stop_on_disk_error(folder.path), log_to_file(folder.path / LOG_FILE):
         log.info("output folder: %s", folder.path)
@@ -151,8 +154,12 @@ async def _train_on_ray(
     from haloforge.actors.demo_base import ensure_trained
     from haloforge.actors.sft import train_in_actor
 
-    trackers = start_trackers(config, folder.path)
-    async with start_job(folder.path.name, config.cluster, quiet, watch, *trackers) as (cluster, progress):
+    async with AsyncExitStack() as stack:
+        end_start = stack.enter_context(limit_start(deadline, LOADING))
+        trackers = start_trackers(config, folder.path)
+        session = start_job(folder.path.name, config.cluster, quiet, watch, *trackers)
+        cluster, progress = await stack.enter_async_context(session)
+
         # Place the trainer, and resolve the settings that depend on its device.
         placement = place_training(cluster, config)
         ranks = config.training.ranks
@@ -187,6 +194,11 @@ async def _train_on_ray(
             figures = ", ".join(f"{name} {row[name]:.4g}" for name in METRICS_KEYS[1:] if name in row)
             log.info("step %d: %s", row["step"], figures)
 
+        def on_work(count: int) -> None:
+            watch.note_work(count)
+            if count:  # the model computes, and from here on the trainer keeps the deadline
+                end_start()
+
         start = await ensure_trained(prepared.start, cluster, replace(placement, ranks=1), progress)
         seconds_left = deadline.seconds_left if deadline else None
         train_rows, eval_rows = prepared.parts
@@ -201,7 +213,7 @@ async def _train_on_ray(
                 resume=resumed,
                 best=best,
                 on_checkpoint=on_checkpoint,
-                on_work=watch.note_work,
+                on_work=on_work,
                 is_hung=watch.has_stalled,
             )
 
@@ -260,7 +272,8 @@ def dry_run(
     deadline: Deadline | None = None,
 ) -> None:
     """Check everything but the cluster, and print what would be trained."""
-    config, prepared, folder = _check_inputs(resolved, fresh, checkpoint, deadline)
+    with limit_start(deadline, CHECKING):
+        config, prepared, folder = _check_inputs(resolved, fresh, checkpoint, deadline)
     folder.require_place()
     if not fresh and prepared.start.has_weights:
         with suggest_going_on(resolved, folder, deadline):

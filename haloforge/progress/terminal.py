@@ -156,6 +156,12 @@ def end_with(error: BaseException, debug: bool) -> NoReturn:
     raise SystemExit(error.exit_code)
 
 
+def end_at_once(error: HaloforgeError) -> NoReturn:
+    """End the process from any thread, whatever the others are waiting for."""
+    _report_to_parent(error)
+    _leave(f"error: {error}", error.exit_code)
+
+
 def _report_to_parent(error: BaseException) -> None:
     if file := os.environ.get(ERROR_FILE_VARIABLE):
         with contextlib.suppress(OSError):  # the error itself may be a full disk

@@ -53,7 +53,8 @@ class RaftBlock(Block):
     validation set (docs/concepts/raft.md#references-first). auto: on, except with an initial adapter, in a demo, or if
     the model writes reasoning traces and the solutions do not."""
     teacher_answers: str | None = None
-    """A file that `haloforge data answer` wrote. Its answers are used as reference solutions."""
+    """A file that `haloforge data answer` wrote. Its answers are used as reference solutions, also with an initial
+    adapter."""
     samples_per_prompt: Positive = recipe.SAMPLES_PER_PROMPT
     """Completions sampled for each prompt in each cycle."""
     prompts_per_update: Positive | Literal["auto", "all"] = "auto"

@@ -89,6 +89,7 @@ def test_a_teachers_answers_count_as_references(tmp_path):
     )
     file.write_text("".join(json.dumps({"id": id_, "messages": messages}) + "\n" for id_ in ("b", "held out")))
     assert collect([TASK, replace(TASK, id="b", reference=None)], teacher_answers=str(file)).texts["b"] == "x"
+    assert collect([replace(TASK, id="b")], adapter="sft", teacher_answers=str(file)).texts == {"b": "x"}
     with pytest.raises(BadInput, match="none of its rows has the id of a training task"):
         collect(teacher_answers=str(file))
 

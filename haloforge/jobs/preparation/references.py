@@ -90,7 +90,7 @@ def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str
     raft = config.raft
     is_demo = str(config.prompts).startswith(paths.BUILTIN_PREFIX)
     is_lone_control = raft.selection == "uniform" and not raft.control_of
-    is_off_by_default = start.adapter_dir or is_demo or is_lone_control
+    is_off_by_default = is_lone_control or ((start.adapter_dir or is_demo) and not raft.teacher_answers)
     uses_references = not is_off_by_default if raft.references == "auto" else raft.references
     if not uses_references:
         if raft.teacher_answers:

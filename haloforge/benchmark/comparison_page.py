@@ -12,13 +12,14 @@ from haloforge.benchmark.comparing import describe_form
 from haloforge.benchmark.definition import find_samples_folder
 from haloforge.benchmark.ranking import Ranking, Results
 from haloforge.benchmark.results import (
-    COST_COLUMNS,
     format_cost,
     get_cost,
     get_interval,
     get_problems,
     has_rewards,
+    list_cost_columns,
     list_kinds,
+    word_success,
 )
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, write_text
@@ -76,7 +77,7 @@ def _list_shares(figures: Mapping[str, Any]) -> dict[str, float]:
 
 def _render_ranking(ranking: Ranking) -> str:
     ranked = ranking.results
-    title = "Share of tasks solved"
+    title = f"Share of tasks that {word_success(*ranked.values()).predicate}"
     charts = [_render_chart(figure, figure, ranked) for figure in _list_figures(ranked)]
     if any(map(has_rewards, ranked.values())):
         title = "Mean reward"
@@ -89,9 +90,10 @@ def _render_ranking(ranking: Ranking) -> str:
             main_figure = figures[0]
             charts.append(_render_chart(f"{kind}, {main_figure}", main_figure, kind_results))
 
+    cost_columns = list_cost_columns(*ranked.values())
     rows = []
     for name, result in ranked.items():
-        costs = [format_cost(get_cost(result, key)) for key in COST_COLUMNS.values()]
+        costs = [format_cost(get_cost(result, key)) for key in cost_columns.values()]
         rows.append(_render_row("td", [name, describe_form(result), *costs]))
 
     warnings = "".join(f'<p class="warning">{escape(text)}</p>' for text in ranking.warnings)
@@ -101,7 +103,7 @@ def _render_ranking(ranking: Ranking) -> str:
         f'<section class="card"><h2>{title}</h2><p>{escape(ranking.scope)}</p>{warnings}'
         f"<p><b>{escape(ranking.verdict)}</b></p>{''.join(charts)}{notes}</section>"
         '<section class="card"><h2>Cost</h2><table class="figures">'
-        f"{_render_row('th', ['', 'asked by', *COST_COLUMNS])}{''.join(rows)}</table></section>"
+        f"{_render_row('th', ['', 'asked by', *cost_columns])}{''.join(rows)}</table></section>"
     )
 
 
@@ -170,7 +172,8 @@ def _describe_outcome(problem: Mapping[str, Any] | None) -> _Outcome:
     if problem["greedy"] is None:
         return _Outcome(bool(problem["passed"]), counts)
 
-    mark = "✓ solved" if problem["greedy"] else "✗ failed"
+    success = "compiles" if problem.get("criterion") == "compiled" else "solved"
+    mark = f"✓ {success}" if problem["greedy"] else "✗ failed"
     if counts:
         mark += f", {counts}"
     return _Outcome(problem["greedy"], mark)

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from haloforge.core.errors import BadInput
 from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, UNDECIDED, Task, VerifiedSample
 from haloforge.judge.tasks.prompts import compute_content_digest
-from haloforge.run.rollout.metrics import ratio
+from haloforge.run.rollout.metrics import name_criterion, ratio
 from haloforge.run.rollout.verified import get_score, group_by_prompt, is_solved, is_solved_leniently
 from haloforge.stats.interval import Estimate, estimate_mean
 from haloforge.stats.outcomes import make_outcomes
@@ -53,6 +53,8 @@ class TaskOutcome:
     """Whether the greedy answer repairs its line as a person did; None for tasks without such a fix."""
     group: str = ""
     """The name that the task shares with related ones; "" if there are none. A group counts as one observation."""
+    criterion: str = "passed"
+    """What `passed` and `greedy` count: passed, or compiled if the task has no tests."""
 
 
 def collect_task_outcomes(
@@ -94,6 +96,7 @@ def _collect_outcome(task: Task, answers: Sequence[VerifiedSample], has_build_in
         rewards=[get_score(answer, task) for answer in sampled] if task.is_scored else None,
         tests=compute_content_digest(without_prompt),
         compiled=sum(answer.result.status in BUILT for answer in sampled) if is_program else None,
+        criterion=name_criterion(answers, {answers[0].sample.prompt_id: task}),
     )
     if greedy is None:
         return outcome

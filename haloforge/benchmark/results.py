@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from haloforge.core.errors import BadInput
 from haloforge.core.texts import read_text
 from haloforge.run.reports.tables import describe_calls, format_share
+from haloforge.run.reports.wording import SOLVED, Wording, choose_wording
 from haloforge.stats.interval import Interval
 
 if TYPE_CHECKING:
@@ -58,6 +59,18 @@ def get_interval(figures: Mapping[str, Any], metric: str) -> Interval | None:
     return (ends[0], ends[1]) if ends else None
 
 
+def word_success(*results: Mapping[str, Any]) -> Wording:
+    """Return what a success on the tasks of these results is called."""
+    problems = [problem for result in results for problem in result.get("problems", {}).values()]
+    return choose_wording(problem.get("criterion") for problem in problems)
+
+
+def list_cost_columns(*results: Mapping[str, Any]) -> dict[str, str]:
+    """Return the key of each cost by its title."""
+    success = "solved" if word_success(*results) == SOLVED else "success"
+    return {title.replace("solved", success): key for title, key in COST_COLUMNS.items()}
+
+
 def get_cost(result: Mapping[str, Any], key: str) -> float | None:
     """Return a value of the result's `cost` block. Results of older releases, and of answer files, have none."""
     return (result.get("cost") or {}).get(key)
@@ -80,7 +93,7 @@ def build_result_table(rows: Iterable[tuple[str, Mapping[str, Any]]], ks: Sequen
     interval_columns = ["greedy"]
     interval_columns += [key for key in ("lenient", "exact", "human_fix") if key in present_keys]
     cost_columns = {}
-    for title, key in COST_COLUMNS.items():
+    for title, key in list_cost_columns(*(metrics for _, metrics in rows)).items():
         if any(get_cost(metrics, key) for _, metrics in rows):
             cost_columns[title] = key
     rate_columns = {"cut off": "cut_off"}
@@ -142,6 +155,9 @@ def _explain_columns(result: Result) -> list[str]:
     if repetitive:
         notes[0] += f", or for repeating themselves ({repetitive} of all answers; generation.stop_repetition)"
 
+    words = word_success(result)
+    if words != SOLVED:
+        notes.append(f"greedy and pass@k are the shares of tasks that {words.predicate}")
     if result.get("compile_rate") is not None:
         notes.append("compiles: the compile rate, which counts wrong programs too")
     if "functions" in result:

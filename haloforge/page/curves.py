@@ -17,6 +17,7 @@ from haloforge.run.folders.statistics import (
 )
 from haloforge.run.reports.intervals import Metric, find_test_interval, find_validation_interval
 from haloforge.run.reports.tables import STAGES
+from haloforge.run.reports.wording import COMPILE, choose_wording
 from haloforge.stats.interval import Interval
 
 Point = tuple[float, float, float, float]
@@ -97,11 +98,13 @@ def list_training_curves(cycles: Sequence[CycleEntry]) -> dict[str, list[Point]]
     if rewards:
         return {"mean reward": rewards}
 
-    curves: dict[str, list[Point]] = {"solved": [], "compiled": [], "violations": []}
+    words = choose_wording(entry.get("criterion") for entry in cycles)
+    success = "compiled" if words == COMPILE else words.label  # without tests, the two curves are one
+    curves: dict[str, list[Point]] = {success: [], "compiled": [], "violations": []}
     for entry in cycles:
         if entry.get("verified"):
             violations = entry["statuses"].get(VIOLATION, 0) / entry["verified"]
-            shares = {"solved": entry.get("pass_rate"), "compiled": entry.get("compile_rate"), "violations": violations}
+            shares = {success: entry.get("pass_rate"), "compiled": entry.get("compile_rate"), "violations": violations}
             for name, share in shares.items():
                 if share is not None:
                     curves[name].append((entry["cycle"], share, share, share))

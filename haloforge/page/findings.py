@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from statistics import fmean
 from typing import NamedTuple
@@ -17,6 +17,7 @@ from haloforge.run.folders.statistics import (
     has_reward_function,
 )
 from haloforge.run.reports.advice import FEW_HELD_OUT
+from haloforge.run.reports.wording import SOLVED, Wording, choose_wording, word_tests
 from haloforge.run.rollout.abstention import choose_floor
 from haloforge.stats.comparison import compare_outcomes
 from haloforge.stats.outcomes import Outcome, make_outcomes
@@ -50,6 +51,12 @@ class Side(NamedTuple):
 
     def get_task(self, sample: int) -> TaskRow:
         return self.samples.tasks.rows[self.samples.rows[sample].task]
+
+    def word_success(self, samples: Iterable[int]) -> Wording:
+        """Return what a success on the tasks of these held-out samples is called."""
+        if word_tests(self.statistics) == SOLVED:  # a user's verifier may test the tasks that have no tests
+            return SOLVED
+        return choose_wording("passed" if self.get_task(sample).has_checks else "compiled" for sample in samples)
 
     def find_floor(self) -> float:
         """Return the score of an abstention in this run."""
@@ -122,7 +129,8 @@ def compare_sides(first: Side, second: Side, sets: Collection[str] = ()) -> Find
     if has_reward_function(second.statistics):
         figures = f"the mean reward on {tasks} is {comparison.after:.3f} {second.label}, {comparison.before:.3f}"
     else:
-        figures = f"{comparison.after:.0%} of {tasks} are solved {second.label}, {comparison.before:.0%}"
+        words = second.word_success(after.values())
+        figures = f"{comparison.after:.0%} of {tasks} {words.predicate} {second.label}, {comparison.before:.0%}"
     reason = f"{figures} {first.label}; {comparison.describe_test()}."
 
     unscored_before = first.measure_unscored(before)

@@ -66,7 +66,12 @@ def format_counts(stage: Mapping[str, Any]) -> str:
     if "mean_reward" in stage:
         parts.append(f"mean reward {stage['mean_reward']:.3f}")
     elif counts_samples and stage["done"]:
-        parts.append(f"solved {stage['solved']} ({stage['solved'] / stage['done']:.0%})")
+        compiled = stage.get("compiled", 0)
+        solved = stage["solved"] - compiled
+        if solved or not compiled:
+            parts.append(f"solved {solved} ({solved / stage['done']:.0%})")
+        if compiled:
+            parts.append(f"compile {compiled} ({compiled / stage['done']:.0%})")
     if stage["loss"] is not None:
         parts.append(f"loss {stage['loss']:.4f}")
 

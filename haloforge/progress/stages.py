@@ -42,6 +42,8 @@ class Stage:
     tokens: int = 0
     """The number of tokens generated since the stage began."""
     solved: int = 0
+    compiled: int = 0
+    """How many of `solved` have only compiled, because their tasks have no tests."""
     reward_sum: float = 0.0
     """The sum over the samples that a reward function has scored."""
     found: int | None = None
@@ -128,6 +130,8 @@ class Stage:
             "drawn": self.generated,
             "solved": self.solved,
         }
+        if self.compiled:
+            record["compiled"] = self.compiled
         if self.statuses[SCORED]:
             record["mean_reward"] = self.reward_sum / self.statuses[SCORED]
         if self.found is not None:

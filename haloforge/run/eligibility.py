@@ -10,6 +10,7 @@ from haloforge.core.records import ENVIRONMENT_LOST, SCORED, TOO_MANY_CALLS, UND
 from haloforge.judge.answers.turns import remove_thoughts, shows_thought
 from haloforge.run.reports import skip_reasons
 from haloforge.run.rollout.verified import find_good, group_by_prompt, select_decided
+from haloforge.run.stock_programs import find_stock_programs
 
 DEFAULT_THRESHOLD = 0.5
 """Built-in verifiers give less to a program that builds with warnings, or passes few of its tests."""
@@ -31,7 +32,13 @@ def find_skip_reasons(
 ) -> dict[str, str | None]:
     """Return, by sample id, why a sample may not be imitated, or None if it may."""
     good_ids = find_good(verified, tasks)
-    return {judged.sample.id: _find_skip_reason(judged, judged.sample.id in good_ids, raft) for judged in verified}
+    stock_programs = find_stock_programs(verified, tasks)
+
+    reasons = {}
+    for judged in verified:
+        id_ = judged.sample.id
+        reasons[id_] = _find_skip_reason(judged, id_ in good_ids, raft) or stock_programs.get(id_)
+    return reasons
 
 
 def _find_skip_reason(judged: VerifiedSample, is_good: bool, raft: RaftBlock) -> str | None:

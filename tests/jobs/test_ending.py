@@ -181,10 +181,9 @@ def test_tasks_that_can_teach_or_show_nothing_are_named_before_the_start(tmp_pat
         with pytest.raises(BadInput, match="can never be trained on"):
             check(tmp_path, task, **verifier)
     check(tmp_path, parsed, type="execution", args={"test_cases": [{"input": "", "output": "1"}]})
-    assert not caplog.text
     check(tmp_path, parsed, run_after_compile=True)
     check(tmp_path, built)
-    assert caplog.text.count("the model can learn to compile and solve nothing") == 2
+    assert not caplog.text
     check(tmp_path, parsed, built, held_out=1)
     assert "1 of 2 tasks, such as 'p'" in caplog.text
     assert "1 held-out task can detect no gain; a gain of 10 points needs about 100" in caplog.text

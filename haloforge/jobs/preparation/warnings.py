@@ -118,18 +118,6 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
             raise BadInput(problem)
         log.warning("%s", problem)
 
-    # Any other task without tests is trained on as soon as its answer builds.
-    untested = [id_ for id_, task in prepared.tasks.items() if not task.has_checks]
-    only_parsed = set(untrainable)
-    compiled = [id_ for id_ in untested if id_ not in only_parsed]
-    if compiled and _rewards_building(config):
-        log.warning(
-            "%d of %d tasks, such as %r, have no tests, so every program that compiles is rewarded: the model can "
-            "learn to compile and solve nothing. Give them `tests` (docs/reference/tasks.md)",
-            len(compiled),
-            len(prepared.tasks),
-            compiled[0],
-        )
     if build_verifier_arguments(config)["check_only"]:
         log.warning("with verifier.check_only no sample is trained on, so this run cannot change the model")
 
@@ -142,14 +130,6 @@ def check_prospects(config: RaftConfig, prepared: PreparedRun) -> None:
     if test_tasks < FEW_HELD_OUT and not tests_elsewhere:
         has_file = bool(prepared.test_sets) and not prepared.split["test"]
         log.warning("%s", explain_few_held_out(test_tasks, len(prepared.every_task), has_file))
-
-
-def _rewards_building(config: RaftConfig) -> bool:
-    """Whether the verifier rewards any answer that builds, on a task without tests."""
-    arguments = build_verifier_arguments(config)
-    if arguments.get("test_cases") or arguments["check_only"] or is_custom(config.verifier.type):
-        return False
-    return config.verifier.type not in ("subprocess", "chain")
 
 
 def _is_only_parsed(config: RaftConfig, task: Task) -> bool:

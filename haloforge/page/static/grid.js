@@ -24,10 +24,12 @@ function summarise(samples) {
   const solved = samples.filter((sample) => sample.solved).length;
   const decided = samples.filter((sample) => sample.solved !== null).length;
   const violated = samples.some((sample) => sample.status === "violation");
+  const success = samples.some((sample) => sample.solved && sample.status === "compiled") ? "compile" : "solved";
+  const counts = solved ? `${solved} of ${decided} ${success}` : `0 of ${decided} succeed`;
   return {
     look: `step-${pickStep(solved, decided)}${violated ? " violation" : ""}`,
     text: decided > 0 && `${solved}/${decided}`,
-    outcome: samples.length ? `${solved} of ${decided} solved${violated ? ", with a violation" : ""}` : "no samples",
+    outcome: samples.length ? `${counts}${violated ? ", with a violation" : ""}` : "no samples",
   };
 }
 

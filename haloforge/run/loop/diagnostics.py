@@ -11,18 +11,15 @@ from typing import Literal
 
 from haloforge.config import RaftConfig
 from haloforge.core.records import COMPILED, INFRA_ERROR, UNKNOWN
-from haloforge.judge.answers.lexing import LEXED_LANGUAGES, mask_literals
-from haloforge.judge.tasks.files import Row
 from haloforge.run.folders.run import TRAINING_FILES, RunFolder
 from haloforge.run.folders.statistics import REWARD, CycleEntry, UpdateEntry
 from haloforge.run.reports import skip_reasons
+from haloforge.run.stock_programs import squeeze_program
 
 log = logging.getLogger("haloforge")
 
 MAX_UNKNOWN_SHARE = 0.1
 """haloforge warns if more than this share of a cycle's samples has the verdict `unknown`."""
-MAX_SHARED_PROGRAMS = 0.25
-"""Without tests, haloforge warns if more than this share of the kept programs answer several prompts."""
 MIN_LENGTH_LEFT = 0.5
 """Without tests, haloforge warns if the kept programs' median length falls below this share of the first cycle's."""
 EMPTY_UPDATES = 4
@@ -84,7 +81,7 @@ def warn_of_trouble(folder: RunFolder, cycle: int) -> None:
     warnings = [
         *_warn_of_unknown(folder, cycle),
         *_warn_of_refused(folder.cycle(cycle)),
-        *_warn_of_trivial_programs(folder, cycle),
+        *_warn_of_shrinking(folder, cycle),
         *_warn_of_low_entropy(folder, cycle),
     ]
     if warnings:
@@ -121,51 +118,25 @@ def _warn_of_unknown(folder: RunFolder, cycle: int) -> Iterator[str]:
         )
 
 
-def _warn_of_trivial_programs(folder: RunFolder, cycle: int) -> Iterator[str]:
-    """Look for reward hacking on prompts without tests, all of which an empty program solves."""
-    if folder.cycle(cycle).get("criterion", "passed") in ("passed", REWARD):
+def _warn_of_shrinking(folder: RunFolder, cycle: int) -> Iterator[str]:
+    """Look for reward hacking on prompts without tests, for which any short program that compiles will do."""
+    if cycle == 1 or folder.cycle(cycle).get("criterion", "passed") in ("passed", REWARD):
         return
-    rows = _read_compiled(folder, cycle)
-    signs = [*_find_shared_programs(rows), *_find_shrinking(folder, cycle, rows)]
-    if signs:
+
+    before = _measure_compiled(folder, 1)
+    now = _measure_compiled(folder, cycle)
+    if before and now and now < MIN_LENGTH_LEFT * before:
         yield (
-            f"{'; '.join(signs)}: the model learns to compile without solving the task. Give the prompts tests, or "
-            "take an earlier cycle"
+            f"the median kept program shrank from {before:.0f} characters in cycle 1 to {now:.0f}: the model learns to "
+            "compile without solving the task. Give the prompts tests, or take an earlier cycle"
         )
 
 
-def _read_compiled(folder: RunFolder, cycle: int) -> list[Row]:
-    return [row for row in folder.rows(cycle, "kept").read() if row["status"] == COMPILED]
-
-
-def _strip(row: Row) -> str:
-    """Return the row's program without white space, and without comments and literals if its language has a lexer."""
-    language = (row.get("metadata") or {}).get("language")
-    code = mask_literals(row["code"], language) if language in LEXED_LANGUAGES else row["code"]
-    return "".join(code.split())
-
-
-def _find_shared_programs(rows: list[Row]) -> Iterator[str]:
-    rows_by_program: dict[str, list[Row]] = {}
-    for row in rows:
-        rows_by_program.setdefault(_strip(row), []).append(row)
-
-    shared = [group for group in rows_by_program.values() if len({row["prompt"] for row in group}) > 1]
-    count = sum(map(len, shared))
-    if count > MAX_SHARED_PROGRAMS * len(rows):
-        yield (
-            f"{count} of {len(rows)} kept samples are programs that were also given for other prompts, most often "
-            f"that of sample {max(shared, key=len)[0]['id']}"
-        )
-
-
-def _find_shrinking(folder: RunFolder, cycle: int, rows: list[Row]) -> Iterator[str]:
-    first_rows = _read_compiled(folder, 1) if rows and cycle > 1 else []
-    if first_rows:
-        before = statistics.median(len(_strip(row)) for row in first_rows)
-        now = statistics.median(len(_strip(row)) for row in rows)
-        if now < MIN_LENGTH_LEFT * before:
-            yield f"the median kept program shrank from {before:.0f} characters in cycle 1 to {now:.0f}"
+def _measure_compiled(folder: RunFolder, cycle: int) -> float | None:
+    """Return the median length of the cycle's kept programs that have only compiled."""
+    rows = [row for row in folder.rows(cycle, "kept").read() if row["status"] == COMPILED]
+    lengths = [len(squeeze_program(row["code"], (row.get("metadata") or {}).get("language"))) for row in rows]
+    return statistics.median(lengths) if lengths else None
 
 
 def _warn_of_refused(entry: CycleEntry) -> Iterator[str]:

@@ -21,7 +21,8 @@ from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.training_tasks import TrainingTasks, make_training_example
 from haloforge.run.loop.weight_sync import WeightSync
 from haloforge.run.reports.advice import list_obstacles
-from haloforge.run.rollout.metrics import count_prompt_outcomes, list_prompt_rewards
+from haloforge.run.reports.wording import choose_wording
+from haloforge.run.rollout.metrics import count_prompt_outcomes, list_prompt_rewards, name_criterion
 from haloforge.run.rollout.verified import find_good, group_by_prompt
 
 FORECAST_FILE = "forecast.json"
@@ -55,16 +56,19 @@ class Forecast:
     has_references: bool = False
     rewards: list[float] = field(default_factory=list)
     """With a reward function, the mean reward of each tried prompt."""
+    success: str = "solved"
+    """What a success on these tasks is called."""
 
     def lines(self) -> list[str]:
         """Format the figures and the advice for a terminal."""
         if not self.tried:
             return ["no prompt's samples were complete in this time; repeat with more --minutes"]
+        success = self.success
         text = [
             f"{self.tried} of {self.prompts} prompts tried, {self.samples} samples",
-            f"  solved sometimes: {self.sometimes} ({self.sometimes / self.tried:.0%}): these teach the model most",
-            f"  solved always:    {self.always} ({self.always / self.tried:.0%}): it can do them already",
-            f"  solved never:     {self.never} ({self.never / self.tried:.0%}): they teach it nothing yet",
+            f"  {success} sometimes: {self.sometimes} ({self.sometimes / self.tried:.0%}): these teach the model most",
+            f"  {success} always:    {self.always} ({self.always / self.tried:.0%}): it can do them already",
+            f"  {success} never:     {self.never} ({self.never / self.tried:.0%}): they teach it nothing yet",
             *(f"  {kind}: {passed} of {count} samples passed" for kind, (passed, count) in self.kinds.items()),
             f"a cycle will take about {format_duration(self.cycle_s)} on this machine",
         ]
@@ -172,6 +176,7 @@ def _summarise(
         cycle_s=sampling_s + training_s,
         kinds={kind: [passed_by_kind[kind], total_by_kind[kind]] for kind in sorted(total_by_kind)},
         rewards=list_prompt_rewards(decided, tasks, counts) if training_tasks.are_scored else [],
+        success=choose_wording([name_criterion(decided, tasks)]).label,
     )
 
 

@@ -35,7 +35,7 @@ class Objective:
     make_loss: Callable[[RaftBlock], Loss]
     has_advantages: bool = False
     """The weights are advantages within a prompt. Its samples are then drawn and trained on together, with the
-    sampler's log-probabilities, at `training.refining_rate`."""
+    sampler's log-probabilities, at the schedule's refining rate."""
 
 
 def find_objective(raft: RaftBlock) -> Objective:

@@ -15,6 +15,7 @@ from haloforge.model.metadata import read_adapter_config
 from haloforge.run.folders.statistics import Checkpoint, Statistics, get_best, has_reward_function
 from haloforge.run.reports.report import describe_references, format_test_rates, name_best
 from haloforge.run.reports.tables import markdown
+from haloforge.run.reports.wording import word_tests
 from haloforge.trainer.merging import list_tokenizer_files
 
 
@@ -60,7 +61,8 @@ def write_card(model: Path, base: Path, name: str, statistics: Statistics | None
                     "",
                 ]
             else:
-                lines += [f"Its greedy answers solve {rates}. Before training, they solved {start_rates}.", ""]
+                verb = word_tests(statistics).verb
+                lines += [f"Its greedy answers {verb} {rates}. Before training, it was {start_rates}.", ""]
         lines.append(markdown(statistics, only_held_out=True))
     write_text(model / "README.md", "\n".join(lines) + "\n")
 

@@ -22,6 +22,7 @@ from haloforge.run.folders.statistics import (
     get_whole_figures,
     has_reward_function,
 )
+from haloforge.run.reports.wording import Wording, word_tests, word_validation
 
 LINE_BYTES = 160
 """The pinned line always has this length, so that it can be overwritten in place."""
@@ -109,7 +110,9 @@ def format_rates(folder: RunFolder) -> str:
 
     is_reward = has_reward_function(statistics)
     number_format = ".3f" if is_reward else ".0%"
-    label = "tasks, mean reward" if is_reward else "tasks solved"
+
+    def label(words: Wording) -> str:
+        return "tasks, mean reward" if is_reward else f"tasks {words.label}"
 
     test_rates = []
     validation_rates = []
@@ -127,8 +130,8 @@ def format_rates(folder: RunFolder) -> str:
             validation_rates.append(f"{entry['validation']:{number_format}} {checkpoint.moment}")
 
     if len(validation_rates) > len(test_rates):
-        return f"validation {label}: {', '.join(validation_rates)}"
-    return f"held-out {label}: {', '.join(test_rates) or 'not measured'}"
+        return f"validation {label(word_validation(statistics))}: {', '.join(validation_rates)}"
+    return f"held-out {label(word_tests(statistics))}: {', '.join(test_rates) or 'not measured'}"
 
 
 class PinnedLine:

@@ -22,6 +22,8 @@ OVERLONG = "overlong"
 REPETITIVE = "repetitive"
 ROLLED_BACK = "undone"
 ONLY_CHECKED = "only_checked"
+DOES_NOTHING = "does_nothing"
+STOCK_PROGRAM = "stock_program"
 LOW_REWARD = "low_reward"
 NOT_ABOVE_MEAN = "not_above_mean"
 REPEATED = "repeated"
@@ -69,6 +71,8 @@ SKIP_REASONS = {
     r.UNKNOWN: SkipReason("could not be verified", "`details` in the run's verified.jsonl files say why"),
     r.INFRA_ERROR: SkipReason("lost to verifier errors", "`error` in the run's verified.jsonl files says why"),
     ONLY_CHECKED: SkipReason("only checked, not built", key="verifier.check_only"),
+    DOES_NOTHING: SkipReason("compiled, but the program does nothing"),
+    STOCK_PROGRAM: SkipReason("compiled, but the same program answers other prompts"),
     LOW_REWARD: SkipReason("rewarded too little", key="raft.reward_threshold"),
     NOT_ABOVE_MEAN: SkipReason("not above the mean reward of their prompt"),
     REPEATED: SkipReason("same program as another sample"),

@@ -18,6 +18,7 @@ from haloforge.run.folders.statistics import (
     has_reward_function,
 )
 from haloforge.run.reports.intervals import Metric, find_test_interval
+from haloforge.run.reports.wording import COMPILE, SOLVED, choose_wording
 from haloforge.stats.interval import Interval
 
 if TYPE_CHECKING:
@@ -123,8 +124,11 @@ def _collect_training(cycles: Sequence[CycleEntry]) -> Columns:
             **({"no score": list(map(format_share, unscored))} if any(unscored) else {}),
             "kept": [_count(entry.get("kept")) for entry in cycles],
         }
+
+    words = choose_wording(entry.get("criterion") for entry in cycles)
+    pass_rates = [format_share(entry.get("pass_rate")) for entry in cycles]
     return {
-        "pass rate": [format_share(entry.get("pass_rate")) for entry in cycles],
+        **({} if words == COMPILE else {"pass rate" if words == SOLVED else words.label: pass_rates}),
         "compiles": [format_share(entry.get("compile_rate")) for entry in cycles],
         "always/some/never": ["/".join(map(str, entry.get("outcomes", {}).values())) or "–" for entry in cycles],
         "kept": [_count(entry.get("kept")) for entry in cycles],

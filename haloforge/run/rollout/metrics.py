@@ -7,7 +7,18 @@ from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from statistics import fmean
 
-from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, TIMEOUT, UNDECIDED, Sample, Task, VerifiedSample
+from haloforge.core.records import (
+    BUILT,
+    COMPILE_ERROR,
+    COMPILED,
+    PASSED,
+    TIMEOUT,
+    UNDECIDED,
+    WRONG_ANSWER,
+    Sample,
+    Task,
+    VerifiedSample,
+)
 from haloforge.run.folders.statistics import REWARD, CycleEntry, EpisodeFigures, Evaluation
 from haloforge.run.rollout.verified import (
     drop_duplicates,
@@ -21,10 +32,16 @@ from haloforge.stats.interval import estimate_mean
 from haloforge.stats.outcomes import Outcome, make_outcomes
 
 
-def name_criterion(tasks: Mapping[str, Task]) -> str:
-    """Name the status that solves these prompts: passed, compiled, or mixed if they differ in it."""
+def name_criterion(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> str:
+    """Name the status that is a success on these prompts: passed, compiled, or mixed if they differ in it."""
     if any(task.is_scored for task in tasks.values()):
         return REWARD
+
+    # The user's own verifier, or one with test cases of its own, also tests the tasks that have none.
+    results = [judged.result for judged in verified if not tasks[judged.sample.prompt_id].has_checks]
+    are_tested = any(result.status in (PASSED, WRONG_ANSWER) or result.trust == "custom" for result in results)
+    if are_tested and not any(result.status == COMPILED and result.success for result in results):
+        return "passed"
 
     tested = sum(task.has_checks for task in tasks.values())
     if tested == len(tasks):
@@ -36,7 +53,7 @@ def summarise_samples(verified: Sequence[VerifiedSample], tasks: Mapping[str, Ta
     """Rates and counts of one cycle's training samples, for raft_statistics.json."""
     decided = select_decided(verified)
     rates: CycleEntry = {
-        "pass_rate": None if name_criterion(tasks) == REWARD else _compute_mean_score(decided, tasks),
+        "pass_rate": None if name_criterion(verified, tasks) == REWARD else _compute_mean_score(decided, tasks),
         "compile_rate": _compute_compile_rate(decided, tasks),
         "outcomes": count_prompt_outcomes(decided, tasks),
         **summarise_episodes(judged.sample for judged in verified),
@@ -70,7 +87,7 @@ def tally_samples(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task])
     results = [judged.result for judged in verified]
     good_ids = find_good(decided, tasks)
     good = [judged for judged in decided if judged.sample.id in good_ids]
-    criterion = name_criterion(tasks)
+    criterion = name_criterion(verified, tasks)
 
     return {
         "samples": len(verified),
@@ -193,7 +210,7 @@ def summarise_evaluation(
 
     result: Evaluation = {
         "prompts": len({judged.sample.prompt_id for judged in verified}),
-        "criterion": name_criterion(tasks),
+        "criterion": name_criterion(verified, tasks),
         "intervals": {},
     }
     other_temperatures = {}

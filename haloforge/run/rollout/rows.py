@@ -8,7 +8,17 @@ from dataclasses import replace
 from typing import cast
 
 from haloforge.core.files import RowFile, sync_paths
-from haloforge.core.records import INFRA_ERROR, SCORED, UNDECIDED, Episode, Sample, Task, VerifiedSample, VerifyResult
+from haloforge.core.records import (
+    COMPILED,
+    INFRA_ERROR,
+    SCORED,
+    UNDECIDED,
+    Episode,
+    Sample,
+    Task,
+    VerifiedSample,
+    VerifyResult,
+)
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.run import make_sample_row, make_verdict_row, parse_sample_row, parse_verdict_row
 from haloforge.run.rollout.verified import is_solved, sort_by_prompt
@@ -101,4 +111,6 @@ def count_verdict(stage: Stage, sample: Sample, result: VerifyResult, tasks: Map
     stage.statuses[result.status] += 1
     if result.status == SCORED:
         stage.reward_sum += result.reward or 0.0
-    stage.solved += is_solved(VerifiedSample(sample, result), tasks[sample.prompt_id])
+    if is_solved(VerifiedSample(sample, result), tasks[sample.prompt_id]):
+        stage.solved += 1
+        stage.compiled += result.status == COMPILED

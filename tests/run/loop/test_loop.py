@@ -540,12 +540,3 @@ def test_programs_without_tests_that_shrink_are_warned_of(tmp_path, statements, 
     first, second = warn_without_tests(tmp_path / "run", write, 2)
     assert not first
     assert ["shrank from 131 characters in cycle 1 to 15" in text for text in second] == [True] * shrinks
-
-
-@pytest.mark.parametrize("collapses", [False, True])
-def test_one_program_for_many_prompts_without_tests_is_warned_of(tmp_path, collapses):
-    def write(sample):
-        return f"/* {sample.id} */" if collapses and sample.index else f"{sample.prompt_id}({sample.index});"
-
-    (warnings,) = warn_without_tests(tmp_path / "run", write, 1)
-    assert ["12 of 16 kept samples" in text and "sample 1/a/1" in text for text in warnings] == [True] * collapses

@@ -101,6 +101,8 @@ class ModelSource(SampleSource):
 
     def log_rates(self, entry: CycleEntry) -> None:
         rates = f"pass rate {format_share(entry['pass_rate'])}, compile rate {format_share(entry['compile_rate'])}"
+        if entry["criterion"] == "compiled":
+            rates = f"compile rate {format_share(entry['compile_rate'])}"
         if entry["criterion"] == REWARD:
             rates = f"mean reward {format_share(entry['mean_reward'])}"
         if "failed_calls" in entry:

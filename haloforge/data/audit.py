@@ -77,7 +77,13 @@ def check_auditable(tasks: Sequence[Task], judge: Judge, bad: BadRows) -> list[A
     """
     with_reference = [task for task in tasks if task.reference]
     judge.check([task for task in with_reference if task.place])  # given `bad`, it would drop the outdated ones
-    skipped = judge.check([replace(task, reference=None) for task in with_reference if not task.place], bad)
+
+    # A task that a run would refuse is checked without its reference, to see whether that is the only reason.
+    others = [task for task in with_reference if not task.place]
+    with ThreadPoolExecutor(judge.slots) as pool:
+        refusals = list(pool.map(judge.explain_unfit, others))
+    to_check = [replace(task, reference=None) if why else task for task, why in zip(others, refusals, strict=True)]
+    skipped = judge.check(to_check, bad)
     return [_make_untried_finding(task_id, reason) for task_id, reason in skipped.items()]
 
 
@@ -135,9 +141,13 @@ def _audit_task(task: Task, judge: Judge, runner: OutputRunner, count: int) -> A
     if is_project_function(task):
         return _audit_project_function(task, judge, count)
 
-    # The reference must pass first.
+    # The reference must pass first. It and the mutants are judged as a run judges answers.
+    reference_verdict = judge.verify(Answer(task.reference, task))
     without_reference = replace(task, reference=None, time_limit_s=task.time_limit_s or RUN_CPU_S)
-    reference_verdict = judge.verify(Answer(task.reference, without_reference))
+    if reference_verdict.status == r.UNKNOWN:
+        # A run gives no verdicts on a task whose reference fails. As a mere answer, the reference shows how it fails.
+        as_answer = judge.verify(Answer(task.reference, without_reference))
+        return AuditFinding(task.id, reference_verdict if as_answer.success else as_answer)
     if reference_verdict.status != PASSED or not count or task.tests_kind not in ("stdio", "python"):
         return AuditFinding(task.id, reference_verdict)
 
@@ -153,7 +163,7 @@ def _audit_task(task: Task, judge: Judge, runner: OutputRunner, count: int) -> A
     weaknesses = []
     finder = CounterexampleFinder(without_reference, program.code, language, entry_point, runner)
     for mutant in mutants:
-        verdict = judge.verify(Answer(mutant.code, without_reference, as_it_stands=True))
+        verdict = judge.verify(Answer(mutant.code, task, as_it_stands=True))
         if verdict.status != PASSED:
             tried += verdict.status not in UNDECIDED
             continue

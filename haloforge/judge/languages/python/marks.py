@@ -6,6 +6,7 @@ The functions that the marks call are defined in suites.py.
 from __future__ import annotations
 
 import ast
+import re
 from functools import lru_cache
 from typing import Any
 
@@ -13,13 +14,15 @@ from haloforge.judge.answers.lexing import DEFINITION_NODES, FUNCTION_NODES
 
 _BRANCHES = (ast.If, ast.IfExp, ast.Try, ast.ExceptHandler, ast.Match)
 _RAISES_HELPERS = ("raises", "assertRaises", "assertRaisesRegex", "warns")
+_COMPARING_CALL = re.compile(r"^assert|equal|close$|^eq$", re.I)
 
 
 class MarkInserter(ast.NodeTransformer):
     """Puts `__reached__(number)` after each check, and calls `__failed__(number)` if the check raises.
 
     The second is needed because handlers, `suppress`, threads and `return_exceptions` can hide a failure from the
-    runner. For `steady` and `certain`, see plan.Suite. `within` holds the ancestors of the current node.
+    runner. Likewise, `__interrupted__` is called if an error leaves a `with` block that has checks.
+    For `steady` and `certain`, see plan.Suite. `within` holds the ancestors of the current node.
     """
 
     def __init__(self) -> None:
@@ -27,6 +30,10 @@ class MarkInserter(ast.NodeTransformer):
         self.steady: set[int] = set()
         self.certain: set[int] = set()
         self.within: list[ast.AST] = []
+
+    def insert(self, tree: ast.Module) -> ast.Module:
+        """Return the tests with all marks."""
+        return _ComparisonMarker().visit(self.visit(tree))
 
     def visit(self, node: ast.AST) -> Any:
         self.within.append(node)
@@ -49,17 +56,16 @@ class MarkInserter(ast.NodeTransformer):
             return [self.visit(node)]
 
         is_a_check = is_check(node)
+        count_before = self.count
         self.visit(node)
+        if isinstance(node, ast.With | ast.AsyncWith) and self.count > count_before:
+            node.body = [_guard(node.body, _make_mark(count_before, "__interrupted__"))]
         if not is_a_check:
             return [node]
 
         number = self._number()
         if not any(map(_may_fail, self.within)):
-            reraise = ast.copy_location(ast.Raise(), node)
-            on_failure = ast.ExceptHandler(type=None, name=None, body=[_make_mark(number, "__failed__"), reraise])
-            ast.copy_location(on_failure, node)
-            guarded = ast.Try(body=[node], handlers=[on_failure], orelse=[], finalbody=[])
-            node = ast.copy_location(guarded, node)
+            node = _guard([node], _make_mark(number, "__failed__"))
         return [node, _make_mark(number)]
 
     def _number(self) -> int:
@@ -71,6 +77,46 @@ class MarkInserter(ast.NodeTransformer):
             if all(name == "check" or name.startswith("test") for name in names):
                 self.certain.add(number)
         return number
+
+
+class _ComparisonMarker(ast.NodeTransformer):
+    """Passes the operands of comparisons, differences and assertion methods through `__compared__` (compared.py)."""
+
+    def visit_Compare(self, node: ast.Compare) -> Any:
+        node.left = self._mark(node.left)
+        node.comparators = list(map(self._mark, node.comparators))
+        return node
+
+    def visit_BinOp(self, node: ast.BinOp) -> Any:
+        mark = self._mark if isinstance(node.op, ast.Sub) else self.visit
+        node.left = mark(node.left)
+        node.right = mark(node.right)
+        return node
+
+    def visit_Call(self, node: ast.Call) -> Any:
+        name = getattr(node.func, "attr", None) or getattr(node.func, "id", "")
+        if not _COMPARING_CALL.search(name):
+            return self.generic_visit(node)
+        node.args = list(map(self._mark, node.args))
+        return node
+
+    def visit_Constant(self, node: ast.Constant) -> Any:
+        return node
+
+    def _mark(self, node: ast.expr) -> ast.expr:
+        node = self.visit(node)
+        if isinstance(node, ast.Constant | ast.Starred):
+            return node
+        function = ast.copy_location(ast.Name("__compared__", ast.Load()), node)
+        return ast.copy_location(ast.Call(function, [node], []), node)
+
+
+def _guard(statements: list[ast.stmt], mark: ast.stmt) -> ast.stmt:
+    """Return a statement that runs `statements`, and `mark` if they raise."""
+    place = statements[0]
+    reraise = ast.copy_location(ast.Raise(), place)
+    handler = ast.copy_location(ast.ExceptHandler(type=None, name=None, body=[mark, reraise]), place)
+    return ast.copy_location(ast.Try(body=statements, handlers=[handler], orelse=[], finalbody=[]), place)
 
 
 def _expects_exception(node: ast.Try) -> bool:

@@ -1,116 +1,86 @@
 """Proxies in the tests' process for the answer's functions, classes and objects, which are not plain data.
 
-A reference supports attribute access, calls, `with` and conversion to text. Comparisons and arithmetic are refused,
-because the answer's own process would decide their result.
+A proxy has the special methods of its object and no others, so Python's own fallbacks and abstract base classes work
+as in one process. What a special method may decide is up to operators.py.
 """
 
 from __future__ import annotations
 
+import collections.abc
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NoReturn
-
-from haloforge.judge.languages.python.wire import CONVERSIONS
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from haloforge.judge.languages.python.tests_side import RemoteSolution
 
-_FORWARDED_DUNDERS = frozenset(("__doc__", "__name__", "__qualname__", "__version__", "__author__"))
-_REFUSED = """
-eq ne lt le gt ge bool hash len length_hint contains iter next reversed getitem setitem delitem add sub mul matmul
-truediv floordiv mod divmod pow lshift rshift and xor or radd rsub rmul rmatmul rtruediv rfloordiv rmod rdivmod rpow
-rlshift rrshift rand rxor ror iadd isub imul imatmul itruediv ifloordiv imod ipow ilshift irshift iand ixor ior neg pos
-abs invert int float complex index round trunc floor ceil bytes fspath copy deepcopy reduce reduce_ex getstate await
-aiter anext aenter aexit instancecheck subclasscheck dir sizeof
-"""
-_OPERATION_NAMES = {
-    "eq": "==",
-    "ne": "!=",
-    "bool": "bool()",
-    "hash": "hash()",
-    "len": "len()",
-    "iter": "a loop",
-    "contains": "in",
-}
-
-
-def _refusing(name: str) -> Callable[..., NoReturn]:
-    """Return a method that fails the tests because they use the operation `name` on a reference."""
-
-    def refuse(self: Any, *_: Any) -> NoReturn:
-        solution, _number, label = unwrap_reference(self)
-        operation = _OPERATION_NAMES.get(name, name)
-        solution.fail(f"the tests use {operation} on an object of the answer ({label}); that needs plain data")
-
-    return refuse
-
-
+_FORWARDED_DUNDERS = frozenset((
+    "__doc__", "__name__", "__qualname__", "__version__", "__author__", "__dict__", "__slots__", "__members__",
+    "__match_args__",
+))  # fmt: skip
+_ENUM_METHODS = ("len", "iter", "reversed", "contains", "getitem")
+"""The special methods that tests use on a class itself."""
 _SLOT = "_held"
 _CLASS_SLOT = "_held_by_class"
 
 
-def unwrap_reference(reference: Any) -> tuple[RemoteSolution, int, str]:
+def peek_reference(reference: Any) -> tuple[RemoteSolution, int, str]:
     """Return the solution, the number and the label that belong to `reference`."""
-    held: tuple[RemoteSolution, int, str]
     if isinstance(reference, Class):
-        held = type.__getattribute__(reference, _CLASS_SLOT)
-    else:
-        held = object.__getattribute__(reference, _SLOT)
+        return type.__getattribute__(reference, _CLASS_SLOT)
+    return object.__getattribute__(reference, _SLOT)
 
+
+def unwrap_reference(reference: Any) -> tuple[RemoteSolution, int, str]:
+    """Like `peek_reference`, but fail the run if the reference solution gives no object in this place."""
+    held = peek_reference(reference)
     solution, _, label = held
     if label in solution.unwanted:
         solution.fail(f"{label} gave an object, where the reference solution gives none")
     return held
 
 
-_REFUSED_DUNDERS = frozenset(f"__{name}__" for name in _REFUSED.split()) - {"__eq__", "__ne__", "__hash__", "__dir__"}
+def get_number(reference: Any) -> int:
+    return peek_reference(reference)[1]
 
 
-class ReferenceType(type):
-    """The metaclass of references. It hides refused methods from abstract base classes, which search `__mro__`.
-
-    `__mro__` is reported as `_Called` or `_Entered`, stand-ins that have only the supported methods.
-    """
-
-    def __getattribute__(cls, name: str) -> Any:
-        value = type.__getattribute__(cls, name)
-        if name != "__mro__":
-            return value
-        return (_Called if any("__call__" in vars(base) for base in value) else _Entered, object)
+def list_class_names(reference: Any) -> frozenset[str]:
+    """Return the names of an object's class and its ancestors."""
+    return _get_class_attribute(reference if isinstance(reference, Class) else type(reference), "_names")
 
 
-class _Entered:
-    def __enter__(self) -> None: ...
-
-    def __exit__(self, *_: object) -> None: ...
-
-
-class _Called(_Entered):
-    __enter__ = _Entered.__enter__
-    __exit__ = _Entered.__exit__
-
-    def __call__(self) -> None: ...
+def has_method(value: Any, name: str) -> bool:
+    """Whether `value` stands for an object that has this special method, named without underscores."""
+    return isinstance(value, Reference) and name in _get_class_attribute(type(value), "_methods")
 
 
-class Reference(metaclass=ReferenceType):
+_get_class_attribute = type.__getattribute__
+
+
+def _forward(name: str) -> Callable[..., Any]:
+    """Return the special method of this name."""
+
+    def forward(self: Any, *operands: Any) -> Any:
+        return peek_reference(self)[0].operators.apply(self, name, operands)
+
+    return forward
+
+
+class Reference:
     """Stands for an object of the answer that is not plain data."""
 
     __slots__ = (_SLOT, "__weakref__")
-
-    def __getattribute__(self, name: str) -> Any:
-        if name in _REFUSED_DUNDERS:  # hasattr(result, "__iter__")
-            _refusing(name.strip("_"))(self)
-        if name == "__doc__":  # forward it, instead of returning this class's docstring
-            return Reference.__getattr__(self, name)
-        return object.__getattribute__(self, name)
+    _names: frozenset[str] = frozenset()
+    _methods: frozenset[str] = frozenset()
 
     def __init__(self, solution: RemoteSolution, number: int, label: str) -> None:
         object.__setattr__(self, _SLOT, (solution, number, label))
 
-    def __getattr__(self, name: str) -> Any:
-        solution, number, label = unwrap_reference(self)
-        if (name.startswith("__") and name not in _FORWARDED_DUNDERS) or name.startswith("_pytest"):
+    def __getattribute__(self, name: str) -> Any:
+        if name.startswith("_pytest"):
             raise AttributeError(name)
-        return solution.get_attribute(number, name, label)
+        if name.startswith("__") and name not in _FORWARDED_DUNDERS:
+            return object.__getattribute__(self, name)
+        return peek_reference(self)[0].operators.get_attribute(self, name)
 
     def __setattr__(self, name: str, value: Any) -> None:
         solution, number, _ = unwrap_reference(self)
@@ -132,17 +102,12 @@ class Reference(metaclass=ReferenceType):
         solution, number, label = unwrap_reference(self)
         return solution.text(number, label, how or "str")
 
-    def __enter__(self) -> Any:
-        solution, number, label = unwrap_reference(self)
-        return solution.enter(number, label)
-
-    def __exit__(self, kind: Any, error: BaseException | None, traceback: Any) -> None:
-        solution, number, label = unwrap_reference(self)
-        solution.leave(number, label, error)
-
-
-for _dunder in {*_REFUSED.split()} - {*CONVERSIONS}:
-    setattr(Reference, f"__{_dunder}__", _refusing(_dunder))
+    __eq__ = _forward("eq")
+    __ne__ = _forward("ne")
+    __hash__ = _forward("hash")
+    __dir__ = _forward("dir")
+    __copy__ = _forward("copy")
+    __deepcopy__ = _forward("deepcopy")
 
 
 class Function(Reference):
@@ -151,25 +116,27 @@ class Function(Reference):
     __slots__ = ()
 
     def __call__(self, /, *arguments: Any, **keywords: Any) -> Any:
-        solution, number, label = unwrap_reference(self)
-        return solution.call(number, label, arguments, keywords)
+        return peek_reference(self)[0].operators.call(self, arguments, keywords)
 
 
-class Class(ReferenceType):
+class Class(type):
     """The metaclass of proxies for the answer's classes."""
 
     __call__: Any = Function.__call__
     __setattr__: Any = Reference.__setattr__
     __delattr__: Any = Reference.__delattr__
+    __dir__ = _forward("dir")
 
     @staticmethod
-    def make(
-        name: str, base: type, solution: RemoteSolution, names: frozenset[str], conversions: frozenset[str]
-    ) -> type:
-        refused = {f"__{conversion}__": _refusing(conversion) for conversion in conversions}
-        proxy_class = Class(name, (base,), {"__slots__": (), "__module__": "solution", **refused})
-        type.__setattr__(proxy_class, "_names", names)
-        Class.point(proxy_class, solution, -1, name)
+    def make(name: str, names: frozenset[str], methods: frozenset[str]) -> type:
+        """Return a proxy class with these special methods. `names` are those of the class and its ancestors."""
+        members: dict[str, Any] = {f"__{method}__": _forward(method) for method in methods - {"call"}}
+        members["__hash__"] = Reference.__hash__ if "hash" in methods else None
+        members |= {"__slots__": (), "__module__": "solution", "_names": names, "_methods": methods}
+        proxy_class = Class(name, (Function if "call" in methods else Reference,), members)
+
+        for abstract_name in names.intersection(("Sequence", "MutableSequence", "Mapping", "MutableMapping", "Set")):
+            getattr(collections.abc, abstract_name).register(proxy_class)
         return proxy_class
 
     @staticmethod
@@ -180,9 +147,7 @@ class Class(ReferenceType):
     def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any], **_: Any) -> Class:
         proxy = next((base for base in bases if isinstance(base, Class)), None)
         if proxy is not None:
-            unwrap_reference(proxy)[0].fail(
-                f"the tests derive a class from the answer's class {proxy.__name__}; that needs one process for both"
-            )
+            unwrap_reference(proxy)[0].leave_split(f"its tests derive a class from the answer's {proxy.__name__}")
         return super().__new__(cls, name, bases, members)
 
     @staticmethod
@@ -191,26 +156,31 @@ class Class(ReferenceType):
         object.__setattr__(reference, _SLOT, (solution, number, label))
         return reference
 
-    def __getattr__(cls, name: str) -> Any:
-        if name.startswith(("__", "_pytest")):
-            raise AttributeError(name)
-        solution, number, label = unwrap_reference(cls)
-        own_name = label.rpartition(".")[2]
-        if own_name[:1].isupper() and not own_name.isupper() and "(" not in label:  # CamelCase, not a constant
-            return solution.get(number, name, f"{label}.{name}")
-        return solution.get_attribute(number, name, label)
-
     def __getattribute__(cls, name: str) -> Any:
-        if name.startswith("__") or name == "mro":
-            return ReferenceType.__getattribute__(cls, name)
-        return type(cls).__getattr__(cls, name)
+        is_dunder = name.startswith("__")
+        bare_name = name.strip("_")
+        is_only_for_enums = bare_name in _ENUM_METHODS and bare_name not in _get_class_attribute(cls, "_methods")
+        if name.startswith("_pytest") or (is_dunder and is_only_for_enums):
+            raise AttributeError(name)
+
+        # Python itself reads a class's name and `__dict__`.
+        is_forwarded = name in _FORWARDED_DUNDERS and bare_name not in ("name", "qualname", "dict")
+        if (is_dunder and not is_forwarded) or name == "mro":
+            return type.__getattribute__(cls, name)
+        return peek_reference(cls)[0].operators.get_attribute(cls, name)
+
+    def __bool__(cls) -> bool:
+        return True
 
     def __instancecheck__(cls, instance: Any) -> bool:
         return Class.__subclasscheck__(cls, type(instance))
 
     def __subclasscheck__(cls, other: Any) -> bool:
-        return isinstance(other, Class) and cls.__name__ in type.__getattribute__(other, "_names")
+        if isinstance(other, Class):
+            return cls.__name__ in list_class_names(other)
+        is_named_tuple = issubclass(other, tuple) and hasattr(other, "_fields")  # these cross as plain data
+        return is_named_tuple and other.__name__ == cls.__name__
 
 
-for _dunder in ("bool", "len", "contains", "iter", "getitem", "lt", "le", "gt", "ge", "add", "sub", "reversed"):
-    setattr(Class, f"__{_dunder}__", _refusing(_dunder))
+for _name in _ENUM_METHODS:
+    setattr(Class, f"__{_name}__", _forward(_name))

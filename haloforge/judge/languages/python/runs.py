@@ -13,12 +13,15 @@ from typing import Any
 
 from haloforge.core import records as r
 from haloforge.core.errors import SandboxFault
+from haloforge.judge.languages.python.operators import Doubt
 from haloforge.judge.languages.python.plan import Suite
+from haloforge.judge.languages.python.tests_side import NEEDS_ONE_PROCESS
 from haloforge.judge.sandbox import Limits, Outcome
 from haloforge.judge.verifiers.base import classify_ending
 
 SPLIT = "split"
 IN_PROCESS = "in_process"
+ONE_PROCESS_ADVICE = "give the row a reference, or in_process: true"
 
 
 @dataclass
@@ -45,8 +48,12 @@ class SuiteRun:
     level: str = ""
     kinds: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """Label → kinds of the values that the answer's process sent."""
-    refused: bool = False
-    """Whether the tests needed something that only works in one process with the answer."""
+    needs_one_process: bool = False
+    """Whether the tests did something that only works in one process with the answer. `details` says what."""
+    printed: str = ""
+    """What tests and answer printed to stdout, if the suite keeps that."""
+    indifferent: frozenset[str] = frozenset()
+    """In one process: the classes of the compared objects that equal anything."""
     stopped_sharing: bool = False
     """Whether containers that both sides held became plain copies, because they were too large (sharing.py)."""
     was_idle: bool = False
@@ -73,6 +80,8 @@ class JudgingMode:
     """Marks of the checks that may fail and be caught by the tests, as they are with the reference. None: all."""
     changed: frozenset[str] | None = None
     """Labels of the calls in which the reference changes its arguments; None if there is no reference."""
+    wildcards: frozenset[str] | None = frozenset()
+    """The classes whose objects may equal anything, as `mock.ANY` in tests that use it. None: all."""
     reference_s: float | None = None
     tests_s: float = 0.0
     """CPU seconds that the tests' own process took with the reference."""
@@ -102,10 +111,21 @@ def judge_two_sandboxes(
         ending = classify_ending(answered, answers_limits)[1] or "ended with exit code 0"
         run = SuiteRun(r.TESTS_FAILED, f"the answer's process ended before all tests had run: {ending}")
     elif report["failure"]:
-        run = SuiteRun(r.TESTS_FAILED, report["failure"], refused=report["reason"] == "refused")
+        run = SuiteRun(r.TESTS_FAILED, report["failure"], needs_one_process=report["reason"] == NEEDS_ONE_PROCESS)
     else:
         run = _judge_report(report, mode)
-    return _add_report(report, run)
+
+    run = replace(_add_report(report, run), printed=report.get("printed", ""))
+    return _apply_doubt(run, Doubt(*report["doubt"])) if report["doubt"] else run
+
+
+def _apply_doubt(run: SuiteRun, doubt: Doubt) -> SuiteRun:
+    """Return the verdict on a run in which a check may have passed only on the answer's word."""
+    if run.status != r.PASSED:
+        return replace(run, passed=())
+    if not doubt.may_be_right:
+        return replace(run, status=r.TESTS_FAILED, details=doubt.why, passed=())
+    return replace(run, status=r.UNKNOWN, details=f"{doubt.why}; {ONE_PROCESS_ADVICE}", passed=())
 
 
 def judge_one_process(outcome: Outcome, report: dict[str, Any] | None, mode: JudgingMode, limits: Limits) -> SuiteRun:
@@ -115,7 +135,17 @@ def judge_one_process(outcome: Outcome, report: dict[str, Any] | None, mode: Jud
         return SuiteRun(status, details)
     if report is None:
         return SuiteRun(r.TESTS_FAILED, f"the program ended before all tests had run{details and f': {details}'}")
-    return _add_report(report, _judge_report(report, mode))
+
+    run = _add_report(report, _judge_report(report, mode))
+    if mode.suite and mode.suite.keeps_output:
+        run = replace(run, printed=outcome.stdout.decode(errors="replace"))
+
+    indifferent = frozenset(map(str, report.get("indifferent", ())))
+    if mode.wildcards is not None and (cheats := indifferent - mode.wildcards):
+        return replace(
+            run, status=r.TESTS_FAILED, details=f"its object of class {min(cheats)} equals anything", passed=()
+        )
+    return replace(run, indifferent=indifferent)
 
 
 def _judge_report(report: dict[str, Any], mode: JudgingMode) -> SuiteRun:
@@ -124,6 +154,9 @@ def _judge_report(report: dict[str, Any], mode: JudgingMode) -> SuiteRun:
         if report.get("syntax"):
             return SuiteRun(r.COMPILE_ERROR, "does not compile", report["load_error"])
         return SuiteRun(r.TESTS_FAILED, "the answer fails when it is imported, before any test", report["load_error"])
+
+    if report.get("lacking"):
+        return SuiteRun(r.UNKNOWN, f"its tests lack {report['lacking']}")
 
     failed = report["failed"]
     passed = report["passed"]

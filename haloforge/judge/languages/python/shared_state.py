@@ -37,6 +37,19 @@ _SHARED_STATE_HINTS = re.compile(
     r"open|os\b|file|shutil|sqlite3|pathlib|glob|tmp|patch|sys\b|seed|context|builtins|import"
 )
 """Most tests have none of these words, and need not be parsed."""
+_MOCKED_METHOD = re.compile(r"(?<!\bself)\.\w+\.(?:return_value|side_effect|assert_\w+|call_count|call_args|called)\b")
+_INSPECTING_NAME = re.compile(
+    r"(?:inspect|pickle|weakref|gc)\.\w+|dataclasses\.(?:is_dataclass|fields|asdict|astuple|replace)"
+    r"|typing\.get_type_hints|sys\.getsizeof"
+)
+_INSPECTING_ATTRIBUTES = frozenset((
+    "__annotations__", "__bases__", "__mro__", "__abstractmethods__", "__dataclass_fields__", "__dataclass_params__",
+    "__wrapped__", "__code__", "__defaults__", "__closure__",
+))  # fmt: skip
+_CLASS_CHECKS = ("isinstance", "issubclass", "assertIsInstance")
+_LIBRARY_BASE = re.compile(r"(?:enum|abc)\.\w+|property|staticmethod|classmethod")
+_PLAIN_BASES = frozenset(("list", "dict", "set", "frozenset", "tuple", "str", "int", "float"))
+_INSIGHT_HINTS = re.compile(r"import|__|[iI]nstance|issubclass")
 
 
 class _Channel(NamedTuple):
@@ -71,6 +84,9 @@ def explain_shared_state(task: Task, suite: Suite, reference: str | None) -> str
         if tree:
             channels += _list_channels(tree, has_files=bool(task.files))
 
+        if reference is None and _INSIGHT_HINTS.search(text):  # a reference would show by failing in two sandboxes
+            channels += _list_insights(text)
+
     # A reference may reach a file through the project's other modules.
     reference_code = "\n".join([reference or "", *suite.beside.values()])
     for channel in channels:
@@ -79,8 +95,39 @@ def explain_shared_state(task: Task, suite: Suite, reference: str | None) -> str
         else:
             is_affected = bool(re.search(rf"\b(?:{channel.names})\b", reference_code))
         if is_affected:
-            return f"its tests {channel.action}, which an answer in another sandbox would not notice"
+            return f"its tests {channel.action}, which does not work with an answer in another sandbox"
     return ""
+
+
+def _list_insights(text: str) -> Iterator[_Channel]:
+    """Yield the ways in which tests look at the answer's real objects, for which a stand-in will not do."""
+    if "Mock" in text and _MOCKED_METHOD.search(text):
+        yield _Channel("give the answer mocks with methods", _ANY_NAME)
+
+    tree = parse_python(text)
+    nodes = list(ast.walk(tree)) if tree else []
+    imported = _map_imports(nodes)
+    assignments = [node for node in nodes if isinstance(node, ast.Assign) and _is_construction(node.value)]
+    constructed = {ast.unparse(node.targets[0]) for node in assignments}
+    for node in nodes:
+        if isinstance(node, ast.Attribute) and node.attr in _INSPECTING_ATTRIBUTES:
+            yield _Channel(f"read {node.attr}", _ANY_NAME)
+        if not isinstance(node, ast.Call):
+            continue
+
+        name = _name(node.func, imported)
+        if _INSPECTING_NAME.fullmatch(name):
+            yield _Channel(f"call {name}", _ANY_NAME)
+        elif name.rpartition(".")[2] in _CLASS_CHECKS and len(node.args) > 1:
+            subject = node.args[0]
+            base = _name(node.args[1], imported)
+            is_no_plain_data = name == "issubclass" or _is_construction(subject) or ast.unparse(subject) in constructed
+            if _LIBRARY_BASE.fullmatch(base) or (base in _PLAIN_BASES and is_no_plain_data):
+                yield _Channel(f"ask whether a class derives from {base}", _ANY_NAME)
+
+
+def _is_construction(node: ast.expr) -> bool:
+    return isinstance(node, ast.Call) and ast.unparse(node.func).rpartition(".")[2][:1].isupper()
 
 
 def _may_learn_of_file(task: Task, suite: Suite) -> bool:

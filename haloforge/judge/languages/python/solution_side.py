@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import builtins
 import contextlib
+import copy
 import io
 import json
 import linecache
+import operator
 import os
 import socket
 import sys
@@ -19,9 +21,11 @@ from itertools import islice
 from typing import Any
 
 from haloforge.judge.languages.python.loading import load_module
+from haloforge.judge.languages.python.project.inside.probing import equals_anything, equals_blank
 from haloforge.judge.languages.python.sharing import SharedContainers
+from haloforge.judge.languages.python.values import read_value
 from haloforge.judge.languages.python.wire import (
-    CONVERSIONS,
+    SPECIAL_METHODS,
     InvalidMessage,
     NotPlainData,
     PeerGone,
@@ -42,6 +46,11 @@ _FUNCTIONS = (
 
 _LAZY_ITERATORS = (types.GeneratorType, map, filter, zip, enumerate)
 """Iterators that run the answer's code for each item: that happens when the tests ask for it, as in one process."""
+_OPERATIONS: dict[str, Callable[..., Any]] = {
+    "eq": operator.eq, "ne": operator.ne, "getitem": operator.getitem, "dir": dir, "copy": copy.copy,
+    "deepcopy": copy.deepcopy,
+}  # fmt: skip
+"""Operations that take more than the call of one special method."""
 
 
 def main(argument: bytes, channel: int = 3) -> None:
@@ -74,6 +83,11 @@ class Serving:
         self.containers = SharedContainers(is_tests_side=False)
         self.reader = Reader(self._read_special, adopt=self.containers.adopt)
         self.writer = Writer(self._special_or_base, self.containers.assign_number)
+        self.writer.stays_object = self._stays_object
+        self.copying_writer = Writer(self._special_or_base)
+        self.taken_classes: set[int] = set()
+        """The numbers of the classes that the tests have taken from the module."""
+        self.descriptions: dict[int, list[Any]] = {}
         self.exception_writer = Writer(self._not_in_an_exception)
         self.open_callbacks = 0
         self.printed = {"o": _Printed(), "e": _Printed()}
@@ -88,6 +102,10 @@ class Serving:
 
     def _do(self, request: dict[str, Any]) -> None:
         """Handle one request and send the reply."""
+        if request["op"] == "hash":
+            self._send_hash(self.objects[request["r"]])
+            return
+
         shown = sys.stdout, sys.stderr
         sys.stdout = self.out
         sys.stderr = self.err
@@ -115,6 +133,13 @@ class Serving:
         except (NotPlainData, ValueError, TypeError, RecursionError) as e:
             self.wire.send({"x": self._exception(e)})
 
+    def _send_hash(self, value: Any) -> None:
+        """Reply without any changes of containers: the tests' side may be in the middle of reading a set."""
+        try:
+            self.wire.send({"v": hash(value)})
+        except Exception as e:
+            self.wire.send({"x": self._exception(e)})
+
     # -- requests: each names its method as "op" --
 
     def load(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
@@ -127,7 +152,12 @@ class Serving:
         load_module(self.module, code, self.code, self.path, self.modules)
 
     def get(self, request: dict[str, Any], answer: dict[str, Any]) -> Any:
-        return self._written(getattr(self.objects[request["r"]], request["n"]))
+        value = getattr(self.objects[request["r"]], request["n"])
+        if request["r"] == 0 and isinstance(value, type):
+            self.taken_classes.add(self._id(value))
+            if issubclass(value, tuple) and hasattr(value, "_fields"):  # so that its instances come back as such
+                self.reader.named[(value.__name__, *value._fields)] = value
+        return self._written(value)
 
     def set(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
         setattr(self.objects[request["r"]], request["n"], self.reader.read(request["v"]))
@@ -150,6 +180,33 @@ class Serving:
             return self._awaited(_collected(value), "ai")
         is_made = isinstance(function, type) and type(value) is function and not hasattr(function, "_fields")
         return self._special(value, 0) if is_made else self._written(value)
+
+    def special(self, request: dict[str, Any], answer: dict[str, Any]) -> Any:
+        """Call a special method. The result of `next` is a list, which is empty at the end."""
+        value = self.objects[request["r"]]
+        name = request["n"]
+        operands = [self.reader.read(x) for x in request["a"]]
+        if name == "next":
+            return self._written(_take_next(value))
+        if name == "aiter":
+            return self._awaited(_collected(value), "ai")
+
+        method = _OPERATIONS.get(name) or getattr(type(value), f"__{name}__", None)
+        if method is None:
+            raise TypeError(f"{type(value).__name__!r} object has no __{name}__")
+        result = method(value, *operands)
+        if name == "aenter":
+            return self._awaited(result, "a")
+        if name in ("iter", "reversed") and type(result).__module__ == "builtins":
+            return self._refer_to_iterator(result)
+        return self._special(result, 0) if result is value else self._written(result)
+
+    def value(self, request: dict[str, Any], answer: dict[str, Any]) -> Any:
+        return self.copying_writer.write(list(read_value(self.objects[request["r"]])))
+
+    def probe(self, request: dict[str, Any], answer: dict[str, Any]) -> bool:
+        equals = equals_blank if request["n"] == "blank" else equals_anything
+        return equals(self.objects[request["r"]])
 
     def next(self, request: dict[str, Any], answer: dict[str, Any]) -> Any:
         """Return the next items of an iterator, at most `n`; none where it has ended."""
@@ -178,38 +235,57 @@ class Serving:
             text = format(value, how)
         return str.__str__(text)
 
-    def enter(self, request: dict[str, Any], answer: dict[str, Any]) -> Any:
-        value = self.objects[request["r"]]
-        return self._written(type(value).__enter__(value))
-
-    def leave(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
+    def leave(self, request: dict[str, Any], answer: dict[str, Any]) -> bool:
+        """End a `with` block, and return whether its error is swallowed."""
         value = self.objects[request["r"]]
         error = self._raised(request["x"]) if request["x"] else None
-        type(value).__exit__(value, type(error) if error else None, error, None)
+        result = getattr(type(value), f"__{request['n']}__")(value, type(error) if error else None, error, None)
+        if request["n"] == "aexit":
+            import asyncio
+
+            result = asyncio.run(result)
+        return bool(result)
 
     # -- values --
 
     def _written(self, value: Any) -> Any:
         if isinstance(value, _LAZY_ITERATORS) or type(value).__module__ == "itertools":
-            return {"r": [self._id(value), "iterator", [], False, []]}
+            return self._refer_to_iterator(value)
         return self.writer.write(value)
 
+    def _refer_to_iterator(self, iterator: Any) -> Any:
+        return {"r": [self._id(iterator), "iterator", [], 0, []]}
+
     def _special_or_base(self, value: Any, depth: int) -> Any:
-        base = to_plain_base(value)
+        base = value if self._stays_object(value) else to_plain_base(value)
         return self._special(value, depth) if base is value else self.writer.write_content(base, depth)
+
+    def _stays_object(self, value: Any) -> bool:
+        """Whether the tests know the value's class, and it has methods of its own, which plain data would lack."""
+        kind = type(value)
+        if self.ids.get(id(kind)) not in self.taken_classes:
+            return False
+        members = [member for base in kind.__mro__ for member in vars(base).values()]
+        functions = [getattr(member, "fget", member) for member in members]
+        return any(isinstance(each, types.FunctionType) and each.__globals__ is vars(self.module) for each in functions)
 
     def _special(self, value: Any, depth: int) -> Any:
         if isinstance(value, BaseException):
             return {"X": self._exception(value)}
         if isinstance(value, types.ModuleType):
-            return {"r": [0, "module", [], False, []]}
+            return {"r": [0, "module", [], 0, []]}
         if isinstance(value, type):
-            called = hasattr(value, "__call__")  # noqa: B004
-            return {"r": [self._id(value), "class", describe_family(value), called, _list_conversions(value)]}
+            return {"r": [self._id(value), "class", *self._describe_class(value)]}
         if isinstance(value, _FUNCTIONS):
-            return {"r": [self._id(value), "function", [], True, []]}
-        kind = type(value)
-        return {"r": [self._id(value), "object", describe_family(kind), callable(value), _list_conversions(kind)]}
+            return {"r": [self._id(value), "function", [], 0, []]}
+        return {"r": [self._id(value), "object", *self._describe_class(type(value))]}
+
+    def _describe_class(self, kind: type) -> list[Any]:
+        """Return a class's family, its number and its special methods."""
+        number = self._id(kind)
+        if number not in self.descriptions:
+            self.descriptions[number] = [describe_family(kind), number, _list_special_methods(kind)]
+        return self.descriptions[number]
 
     def _id(self, value: Any) -> int:
         if id(value) not in self.ids:
@@ -265,6 +341,8 @@ class Serving:
 
     def _exception(self, error: BaseException) -> dict[str, Any]:
         encoded: dict[str, Any] = {"f": describe_family(type(error))}
+        if type(error).__module__ == self.module.__name__:  # the tests may ask for its properties and methods
+            encoded["r"] = self._id(error)
         attributes = {name: value for name, value in vars(error).items() if name[:1] != "_"}
         for name, value in (("a", error.args), ("d", attributes)):
             try:
@@ -308,8 +386,18 @@ class Serving:
             return {"ax": self._exception(e)}
 
 
-def _list_conversions(kind: type) -> list[str]:
-    return [name for name in CONVERSIONS if hasattr(kind, f"__{name}__")]
+def _list_special_methods(kind: type) -> list[str]:
+    members: dict[str, Any] = {"__hash__": object.__hash__}
+    for base in reversed(kind.__mro__[:-1]):  # without `object`, whose comparisons are no methods of the class's own
+        members.update(vars(base))
+    return sorted(name for name in SPECIAL_METHODS if members.get(f"__{name}__") is not None)
+
+
+def _take_next(iterator: Any) -> list[Any]:
+    try:
+        return [next(iterator)]
+    except StopIteration:
+        return []
 
 
 def _failing(error: Exception) -> Iterator[Any]:

@@ -11,6 +11,7 @@ import builtins
 import contextlib
 import hmac
 import importlib
+import io
 import json
 import linecache
 import marshal
@@ -20,16 +21,19 @@ import sys
 import traceback
 import types
 import unittest
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from haloforge.judge.languages.python import tests_side
+from haloforge.judge.languages.python.compared import ComparedValues
 from haloforge.judge.languages.python.loading import load_module, show_sources
+from haloforge.judge.languages.python.operators import INTERRUPTS_CHECKS
 from haloforge.judge.languages.python.solution_module import SolutionFinder
 from haloforge.judge.languages.python.wire import Wire
 from haloforge.judge.sandbox.protocol import send_message
 
 _MAX_MESSAGE_CHARACTERS = 400
+_Describe = Callable[[BaseException], str]
 
 
 def split(argument: bytes) -> None:
@@ -47,8 +51,19 @@ def split(argument: bytes) -> None:
 
     report_fd = _divert_stdout()
     suite = spec["suite"]
+    printed = io.BytesIO()
+    stdout = io.TextIOWrapper(printed, "utf-8", "replace", write_through=True)
+    if suite["keeps_output"]:
+        sys.stdout = stdout
     wire = Wire(socket.socket(fileno=3))
-    solution = tests_side.RemoteSolution(wire, spec["expected"], spec["copied"], suite["compares_identity"])
+    solution = tests_side.RemoteSolution(
+        wire,
+        spec["expected"],
+        spec["copied"],
+        suite["compares_identity"],
+        suite["class_names"],
+        suite["has_constructors"],
+    )
 
     result: dict[str, Any] = {"ran": 0, "passed": [], "failed": []}
     try:
@@ -60,11 +75,13 @@ def split(argument: bytes) -> None:
         result["load_error"] = str(e)
     else:
         sys.meta_path.insert(0, SolutionFinder(solution, suite["modules"], suite["asked"]))
-        result = run(suite, lambda name: solution.get(0, name, name))
+        result = run(suite, lambda name: solution.get(0, name, name), see=lambda value: value)
 
     result |= {
         "failure": solution.failure,
         "reason": solution.reason,
+        "printed": "" if printed.closed else printed.getvalue().decode(errors="replace"),
+        "doubt": solution.operators.find_doubt(),
         "out_of_memory": solution.out_of_memory,
         "changed": sorted(solution.changed),
         "stopped_sharing": solution.containers.has_given_up,
@@ -108,7 +125,9 @@ def in_process(argument: bytes) -> None:
     channel.sendall((json.dumps({"loaded": proof}) + "\n").encode())
     suite = json.loads(channel.makefile().readline() or "null")
     if suite and "load_error" not in result:
-        result = run(suite, lambda name: getattr(module, name))
+        compared = ComparedValues(path)
+        result = run(suite, lambda name: getattr(module, name), compared.see)
+        result["indifferent"] = compared.list_indifferent()
     channel.sendall((json.dumps({**result, "nonce": nonce}) + "\n").encode())
 
 
@@ -139,8 +158,12 @@ def _clear(folder: str) -> None:
                 (os.remove if os.path.islink(f"{path}/{name}") else os.rmdir)(f"{path}/{name}")
 
 
-def run(suite: dict[str, Any], ask: Callable[[str], Any]) -> dict[str, Any]:
+def run(suite: dict[str, Any], ask: Callable[[str], Any], see: Callable[[Any], Any]) -> dict[str, Any]:
     """Run a suite.
+
+    Args:
+        ask: returns what the answer defines under a name.
+        see: is shown each value that the tests compare, and returns it.
 
     Returns:
         {"ran": number of checks, "passed": names of those that passed, "failed": [[name, message], …],
@@ -149,20 +172,47 @@ def run(suite: dict[str, Any], ask: Callable[[str], Any]) -> dict[str, Any]:
     kind = suite["kind"]
     reached: dict[int, None] = {}
     hidden: set[int] = set()
-    marks = {
-        "__reached__": reached.setdefault,
-        "__failed__": lambda mark: hidden.update({mark} if _is_check_failure() else ()),
-    }
-    vars(builtins).update(marks)
+
+    def note_interruption(mark: int) -> None:
+        vars(sys.exception())[INTERRUPTS_CHECKS] = True
+
+    def note_failure(mark: int) -> None:
+        note_interruption(mark)
+        if _is_check_failure():
+            hidden.add(mark)
+
+    vars(builtins).update(
+        __reached__=reached.setdefault, __failed__=note_failure, __interrupted__=note_interruption, __compared__=see
+    )
+
+    lacking: list[str] = []
+
+    def describe_error(error: BaseException) -> str:
+        lacking.extend(_list_lacking(error, suite))
+        return _describe_error(error)
 
     if kind == "asserts":
-        result = _asserts(suite, ask, reached)
+        result = _asserts(suite, ask, reached, describe_error)
     elif kind == "pytest":
         with_pytest = sys.modules["haloforge.judge.languages.python.with_pytest"]
-        result = with_pytest.run(suite, _describe_error)
+        result = with_pytest.run(suite, describe_error)
     else:
-        result = _unittest(suite, ask)
-    return {**result, "reached": sorted(reached), "hidden": sorted(hidden)}
+        result = _unittest(suite, ask, describe_error)
+    return {**result, "reached": sorted(reached), "hidden": sorted(hidden), "lacking": next(iter(lacking), "")}
+
+
+def _list_lacking(error: BaseException, suite: dict[str, Any]) -> Iterator[str]:
+    """Yield the module or fixture whose absence this error shows, if it is the tests that need it."""
+    error = error.__cause__ if type(error).__name__ == "CollectError" and error.__cause__ else error
+    files = [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
+    is_answers = tests_side.is_from_answer(error) or suite["code_path"] in files
+    if is_answers:
+        return
+
+    if isinstance(error, ModuleNotFoundError):
+        yield f"the module {error.name}: name it in verifier.python_packages"
+    elif type(error).__name__ == "FixtureLookupError":
+        yield f"the fixture {getattr(error, 'argname', '')}: define it in them, as no plugin or conftest.py is loaded"
 
 
 def _is_check_failure() -> bool:
@@ -205,7 +255,9 @@ def _code(text: str) -> types.CodeType:
     return marshal.loads(base64.b64decode(text))
 
 
-def _asserts(suite: dict[str, Any], ask: Callable[[str], Any], reached: dict[int, None]) -> dict[str, Any]:
+def _asserts(
+    suite: dict[str, Any], ask: Callable[[str], Any], reached: dict[int, None], describe_error: _Describe
+) -> dict[str, Any]:
     failed = []
     module = types.ModuleType("__main__")
     namespace = module.__dict__
@@ -214,7 +266,7 @@ def _asserts(suite: dict[str, Any], ask: Callable[[str], Any], reached: dict[int
         _bind(suite, ask, namespace)
         exec(_code(suite["program"]), namespace)
     except BaseException as e:
-        failed.append([_describe_failing_line(e, suite), _describe_error(e)])
+        failed.append([_describe_failing_line(e, suite), describe_error(e)])
     return {"ran": len(reached), "passed": sorted(reached), "failed": failed}
 
 
@@ -237,8 +289,9 @@ def _describe_error(error: BaseException) -> str:
 
 
 class _Result(unittest.TestResult):
-    def __init__(self) -> None:
+    def __init__(self, describe_error: _Describe) -> None:
         super().__init__()
+        self.describe_error = describe_error
         self.names: list[str] = []
         self.bad: dict[str, str] = {}
         self.skips: set[str] = set()
@@ -251,13 +304,13 @@ class _Result(unittest.TestResult):
         self.bad.setdefault(getattr(test, "test_case", test).id(), message)
 
     def addError(self, test: Any, err: Any) -> None:
-        self._add(test, _describe_error(err[1]))
+        self._add(test, self.describe_error(err[1]))
 
     addFailure = addError
 
     def addSubTest(self, test: Any, subtest: Any, err: Any) -> None:
         if err is not None:
-            self._add(test, _describe_error(err[1]))
+            self._add(test, self.describe_error(err[1]))
 
     def addUnexpectedSuccess(self, test: Any) -> None:
         self._add(test, "unexpected success")
@@ -266,10 +319,10 @@ class _Result(unittest.TestResult):
         self.skips.add(test.id())
 
 
-def _unittest(suite: dict[str, Any], ask: Callable[[str], Any]) -> dict[str, Any]:
+def _unittest(suite: dict[str, Any], ask: Callable[[str], Any], describe_error: _Describe) -> dict[str, Any]:
     loader = unittest.TestLoader()
     tests = unittest.TestSuite()
-    result = _Result()
+    result = _Result(describe_error)
     failed: list[list[str]] = []
     try:
         if suite["program"]:
@@ -285,7 +338,7 @@ def _unittest(suite: dict[str, Any], ask: Callable[[str], Any]) -> dict[str, Any
             tests.addTest(loader.discover(suite["discover"]))
         tests.run(result)
     except BaseException as e:
-        failed.append(["tests", _describe_error(e)])
+        failed.append(["tests", describe_error(e)])
 
     failed += [[name, message] for name, message in result.bad.items()]
     passed = [name for name in result.names if name not in result.bad and name not in result.skips]

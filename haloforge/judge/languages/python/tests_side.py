@@ -1,28 +1,28 @@
 """The tests' side: the answer as its tests see it, through a wire.
 
-Plain data arrives as exact builtin types, everything else as a reference (references.py), of which much is refused.
+Plain data arrives as exact builtin types, everything else as a reference (references.py); see operators.py.
 A refusal fails the run for good, whatever the tests do with the exception: `RemoteSolution.failure` stays.
 """
 
 from __future__ import annotations
 
 import builtins
-import collections
 import contextlib
 import functools
 import os
-import re
 import sys
 import threading
 import types
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NoReturn
 
+from haloforge.judge.languages.python.operators import READING_METHODS, Operators, extend_label
 from haloforge.judge.languages.python.references import Class, Function, Reference, unwrap_reference
 from haloforge.judge.languages.python.sharing import SharedContainers
+from haloforge.judge.languages.python.values import Value
 from haloforge.judge.languages.python.wire import (
-    CONVERSIONS,
     PLAIN_TYPES,
+    SPECIAL_METHODS,
     InvalidMessage,
     NotPlainData,
     PeerGone,
@@ -36,12 +36,12 @@ from haloforge.judge.languages.python.wire import (
 GONE = "gone"
 REFUSED = "refused"
 BROKEN = "broken"
+NEEDS_ONE_PROCESS = "needs one process"
 _MAX_CALLBACK_DEPTH = 60
 """The maximum depth of nested callbacks; each takes a few frames of the interpreter's stack."""
 _MAX_CLASSES = 1000
 _MAX_INHERITANCE_DEPTH = 30
 _MAX_NAME_LENGTH = 200
-_MAX_LABEL_LENGTH = 200
 _MAX_DOC_LENGTH = 2000
 _ONE_BY_ONE = 50
 """Items of an iterator that are asked for singly; then ever more at once."""
@@ -57,27 +57,16 @@ _EXCEPTION_MODULES = frozenset((
     "numpy.linalg", "numpy.exceptions",
 ))  # fmt: skip
 """Modules whose exceptions keep their class; those of test frameworks never do: one of them skips a test."""
-_CHECKING_METHODS = frozenset((
-    "startswith", "endswith", "issubset", "issuperset", "isdisjoint", "isdigit", "isalpha", "isupper", "islower",
-    "isnumeric", "isspace", "isalnum", "isidentifier", "is_integer", "casefold", "symmetric_difference", "isdecimal",
-    "isprintable", "isascii", "istitle", "difference",
-))  # fmt: skip
-"""Methods that tests call to check plain data. An object of the answer in its place could say yes to all of them."""
-_MUTATING_METHODS = """
-add append appendleft clear difference_update discard extend extendleft insert intersection_update pop popitem popleft
-remove reverse rotate setdefault sort subtract symmetric_difference_update update
-"""
-_PLAIN = (str, bytes, int, float, list, tuple, dict, set, collections.deque, collections.Counter)
-_PLAIN_METHODS = frozenset(name for kind in _PLAIN for name in dir(kind) if name[0] != "_")
-_READING_METHODS = _PLAIN_METHODS.difference(_MUTATING_METHODS.split()) | {"equals", "all", "any"}
-"""Read-only methods of plain data, which many classes have too. Tests may call them on an object that they constructed
-(`LRUCache(2).get(1)`), but not on one that a function returned, which could be posing as plain data."""
-_CONSTRUCTOR_CALL = re.compile(r"(^|\.)[A-Z]\w*\(\)$")
-"""The label of what `SomeClass()` gives."""
+_VALUE_LABEL = "the value of an object"
+"""What an object holds is the answer's own affair, so it is not compared with what the reference's objects hold."""
 
 
 class Refused(BaseException):
     """The run has failed for good. No subclass of Exception: tests may expect those."""
+
+
+class _ObjectOfTests(NotPlainData):
+    """An object that the tests made. Unlike a value that is too large or too deep, it cannot come from the answer."""
 
 
 class RemoteSolution:
@@ -89,6 +78,8 @@ class RemoteSolution:
         expected: Mapping[str, Sequence[str]] | None = None,
         copied: Sequence[str] = (),
         keeps_identity: bool = False,
+        class_names: Sequence[str] = (),
+        has_constructors: bool = True,
     ) -> None:
         """
         Args:
@@ -97,13 +88,14 @@ class RemoteSolution:
             copied: labels of the calls that get copies of their arguments, so that they cannot change them.
             keeps_identity: an object of the answer that arrives twice is the same one for `is`. It then keeps its
                 first label, by which less is refused, so this is only for tests that need it.
+            class_names, has_constructors: see plan.Suite.
         """
         self.wire = wire
         self.is_reference = expected is None
         self.expected = {label: frozenset(kinds) for label, kinds in (expected or {}).items()}
         self.failure: str | None = None
         self.reason = ""
-        """GONE | REFUSED | BROKEN where there is a failure."""
+        """GONE | REFUSED | BROKEN | NEEDS_ONE_PROCESS where there is a failure."""
         self.kinds: dict[str, set[str]] = {}
         self.references: dict[int, Any] | None = {} if keeps_identity else None
         self.changed: set[str] = set()
@@ -113,15 +105,20 @@ class RemoteSolution:
         """Whether a MemoryError came."""
         self.containers = SharedContainers(is_tests_side=True, unshared_labels=copied)
         self.writer = Writer(self._write_special, self.containers.assign_number)
-        self.reader = Reader(self._read_special, _CHECKING_METHODS | _READING_METHODS, self.containers.adopt)
+        self.reader = Reader(self._read_special, READING_METHODS | {"get"}, self.containers.adopt)
         self.reader.too_long = self._too_long  # type: ignore[method-assign]
+        self.operators = Operators(self, class_names)
+        self.has_constructors = has_constructors
+        self.is_decoding = False
         self.label = ""
         """The label of the value that is being read."""
         self.found: set[str] = set()
         self.callables: list[Callable[..., Any]] = []
         self.numbers: dict[tuple[int, str], int] = {}
-        self.classes: dict[tuple[str, bool, frozenset[str]], type] = {}
+        self.classes: dict[tuple[str, frozenset[str]], type] = {}
         self.exceptions: dict[str, type[BaseException]] = {}
+        self.exception_numbers: dict[type, int] = {}
+        """The numbers of the answer's exception classes that the tests have taken."""
         self.looked_up = ""
         """The attribute that is being read, whose name a class goes by."""
         self.nested = 0
@@ -136,6 +133,14 @@ class RemoteSolution:
             self.reason = reason
         raise Refused(self.failure)
 
+    def leave_split(self, why: str) -> NoReturn:
+        """End the run because the tests do something that no answer in another sandbox could follow."""
+        self.fail(why, NEEDS_ONE_PROCESS)
+
+    def expects_object(self, label: str) -> bool:
+        """Whether the reference solution gives an object or a class under this label."""
+        return self.is_reference or not self.expected.get(label, frozenset()).isdisjoint(("object", "class"))
+
     # -- requests --
 
     def load(self) -> None:
@@ -143,17 +148,10 @@ class RemoteSolution:
         self._request({"op": "load"}, "import")
 
     def get(self, number: int, name: str, label: str) -> Any:
-        return self._request({"op": "get", "r": number, "n": name}, label, name)
-
-    def get_attribute(self, number: int, name: str, label: str) -> Any:
-        """Read an attribute of the object with this label."""
-        expects_object = self.expected.get(label, frozenset()) & {"object", "class"}
-        if expects_object or name not in _CHECKING_METHODS:
-            value = self.get(number, name, _extend_label(label, f".{name}"))
-            poses_as_plain_data = name in _READING_METHODS and callable(value) and not _CONSTRUCTOR_CALL.search(label)
-            if expects_object or not poses_as_plain_data:
-                return value
-        self.fail(f"the tests call {name} of an object of the answer ({label}); they may only do so with plain data")
+        value = self._request({"op": "get", "r": number, "n": name}, label, name)
+        if number == 0 and isinstance(value, Class) and self.has_constructors and not name.isupper():
+            self.operators.class_names.add(name)
+        return value
 
     def assign(self, number: int, name: str, value: Any) -> None:
         label = f"set {name}"
@@ -164,7 +162,7 @@ class RemoteSolution:
         self._request({"op": "delete", "r": number, "n": name}, f"del {name}")
 
     def call(self, number: int, label: str, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> Any:
-        label = _extend_label(label, "()")
+        label = extend_label(label, "()")
         with self.lock:
             request = {
                 "op": "call",
@@ -180,14 +178,39 @@ class RemoteSolution:
             self.fail("no text where a text belongs", BROKEN)
         return value
 
-    def enter(self, number: int, label: str) -> Any:
-        return self._request({"op": "enter", "r": number}, f"with {label}")
+    def call_special(self, number: int, label: str, name: str, operands: Sequence[Any]) -> Any:
+        """Call the special method `name`. The result gets the label."""
+        with self.lock:
+            encoded = [self._encode(operand, label) for operand in operands]
+            return self._request({"op": "special", "r": number, "n": name, "a": encoded}, label)
 
-    def leave(self, number: int, label: str, error: BaseException | None) -> None:
-        request = {"op": "leave", "r": number, "x": self._encode_exception(error) if error else None}
-        # Whatever the answer makes of an error of the test, that error goes on.
-        with contextlib.nullcontext() if error is None else contextlib.suppress(Exception):
-            self._request(request, f"end of with {label}")
+    def leave(self, number: int, label: str, name: str, error: BaseException | None) -> bool:
+        """End a `with` block, and return whether the answer would swallow its error."""
+        request = {"op": "leave", "r": number, "n": name, "x": self._encode_exception(error) if error else None}
+        return self._request(request, f"end of with {label}") is True
+
+    def read_value(self, number: int) -> Value:
+        try:
+            content, are_fields = self._request({"op": "value", "r": number}, _VALUE_LABEL)
+            return Value(dict(content) if are_fields else content, bool(are_fields))
+        except Exception:  # it cannot be read or sent, so nothing is known to equal it
+            return Value(object(), are_fields=False)
+
+    def probe(self, number: int, against: str) -> bool:
+        """Return whether an object equals "anything", or a "blank" one of its class."""
+        return self._request({"op": "probe", "r": number, "n": against}, _VALUE_LABEL) is not False
+
+    def hash(self, number: int) -> int:
+        """Return an object's hash. This may be asked while a set is being decoded, so no container is synchronised."""
+        with self.lock:
+            try:
+                self.wire.send({"op": "hash", "r": number})
+                reply = self.wire.receive()
+            except (PeerGone, InvalidMessage):
+                self.fail("the answer's process gave no hash", BROKEN)
+        if type(reply.get("v")) is not int:
+            raise TypeError("unhashable object")
+        return reply["v"]
 
     def _request(self, request: dict[str, Any], label: str, name: str = "") -> Any:
         with self.lock:
@@ -223,7 +246,7 @@ class RemoteSolution:
         try:
             changes = self.containers.describe_changes(self.writer, is_callback)
         except NotPlainData as e:
-            self.fail(f"the tests put {e} into a container of the answer; it can only get plain data and functions")
+            self._refuse_to_send(e)
         self.wire.send(message | changes)
 
     def _receive(self) -> dict[str, Any]:
@@ -248,6 +271,17 @@ class RemoteSolution:
         self.reader.empty = ""
         self.containers.label = label
 
+        self.is_decoding = True
+        try:
+            value = self._read(json_value, label)
+        finally:
+            self.is_decoding = False
+        if label != _VALUE_LABEL:
+            self._compare(label, self.found)
+        return value
+
+    def _read(self, json_value: Any, label: str) -> Any:
+        has_nan = self.wire.nan
         is_tagged = type(json_value) is dict and len(json_value) == 1
         tag = next(iter(json_value)) if is_tagged else ""
         if tag in ("a", "ax", "ai"):  # an awaitable's result, its exception, or an async iterator's items
@@ -258,16 +292,12 @@ class RemoteSolution:
         else:
             value = self.reader.read(json_value)
 
-        if self.reader.nan or self.wire.nan:
+        if self.reader.nan or has_nan:
             self.found.add("NaN")
-        if self.reader.empty and "numpy" in sys.modules and tag != "X":
+        if self.reader.empty and "numpy" in sys.modules and tag != "X" and label != _VALUE_LABEL:
             self.found.add("empty array or list")
             if self.reader.empty == "array" and not self.is_reference and label not in self.expected:
-                self.fail(
-                    f"{label} gave an empty array, which numpy finds equal to any other; only a reference solution "
-                    "can show whether this is right"
-                )
-        self._compare(label, self.found)
+                self.operators.doubt_task(f"{label} gave an empty array, which numpy finds equal to any other")
         return value
 
     def _compare(self, label: str, found: set[str]) -> None:
@@ -320,20 +350,25 @@ class RemoteSolution:
             return functools.partial(self._request, request, self.label)
         if tag != "r":
             raise InvalidMessage(f"a value with the unknown tag {tag!r}")
-        number, what, family, _, conversions = inner
-        if type(number) is not int or type(what) is not str or not {*conversions} <= {*CONVERSIONS}:
+        number, what, family, class_number, methods = inner
+        are_numbers = type(number) is int and type(class_number) is int
+        if not are_numbers or type(what) is not str or not SPECIAL_METHODS.issuperset(methods):
             raise InvalidMessage("an invalid reference")
         label = self.label
         if what == "module":
             self.fail(f"the tests use the module {label} through the answer; the tests must import it themselves")
         if what == "iterator":
             return self._iterate(number, label)
-        self.found.add(what if what in ("function", "class") else "object")
+
+        # Where the reference gives plain data, such as a named tuple, an answer may give a class that the task names.
+        is_named = what == "object" and not self.operators.class_names.isdisjoint(_names(family))
+        if self.is_reference or not is_named:
+            self.found.add(what if what in ("function", "class") else "object")
         if what == "class" and (family[1], family[0]) in PLAIN_TYPES:
             return PLAIN_TYPES[family[1], family[0]]
 
         is_expected = self.found <= self.expected.get(label, self.found)
-        if what == "class" or self.references is None or not is_expected:
+        if what == "class" or self.references is None or not is_expected or label == _VALUE_LABEL:
             return self._make_reference(inner, depth)
         if number not in self.references:
             self.references[number] = self._make_reference(inner, depth)
@@ -341,7 +376,7 @@ class RemoteSolution:
 
     def _make_reference(self, described: list[Any], depth: int) -> Any:
         """Return a stand-in for a function, a class or an object of the answer."""
-        number, what, family, is_callable, conversions = described
+        number, what, family, class_number, methods = described
         label = self.label
         if what == "function":
             return Function(self, number, label)
@@ -352,21 +387,23 @@ class RemoteSolution:
             error_class = self._exception_class(family, name)
             if issubclass(AssertionError, error_class):  # `except solution.MyError` must not catch what a check raises
                 return type(name, (RuntimeError,), {"__module__": "solution"})
+            if self.exceptions.get(name) is error_class:
+                self.exception_numbers[error_class] = number
             return error_class
-        kind = self._class(name, _names(family), bool(is_callable), frozenset(conversions))
+        kind = self._class(name, _names(family), class_number, frozenset(methods))
         if what == "class":
             Class.point(kind, self, number, label)
             return kind
         return Class.instantiate(kind, self, number, label)
 
-    def _class(self, name: str, names: frozenset[str], is_callable: bool, conversions: frozenset[str]) -> type:
+    def _class(self, name: str, names: frozenset[str], number: int, methods: frozenset[str]) -> type:
         """Return the cached proxy class for the answer's class of that name."""
-        key = (name, is_callable, conversions)
+        key = (name, methods)
         if key not in self.classes:
             if len(self.classes) >= _MAX_CLASSES:
                 raise InvalidMessage(f"more than {_MAX_CLASSES} classes")
-            base = Function if is_callable else Reference
-            self.classes[key] = Class.make(name, base, self, names | {name}, conversions)
+            self.classes[key] = Class.make(name, names | {name}, methods)
+            Class.point(self.classes[key], self, number, f"type({self.label})")
         return self.classes[key]
 
     def _builtin_base(self, family: list[Any], depth: int = 0) -> type | None:
@@ -407,12 +444,31 @@ class RemoteSolution:
         if isinstance(found, type) or not parents:
             parents = [RuntimeError]
         if name not in self.exceptions:
+            members = self._make_exception_members()
             try:
-                self.exceptions[name] = type(name, tuple(parents), {"__str__": _get_message, "__module__": "solution"})
+                self.exceptions[name] = type(name, tuple(parents), members)
             except TypeError:  # bases that do not go together
-                self.exceptions[name] = type(name, (parents[0],), {"__str__": _get_message, "__module__": "solution"})
-            self.exceptions[name].__init__ = _init_exception  # type: ignore[method-assign]
+                self.exceptions[name] = type(name, (parents[0],), members)
         return self.exceptions[name]
+
+    def _make_exception_members(self) -> dict[str, Any]:
+        """Return the members of a stand-in for an exception class. They leave to the answer what its class does."""
+
+        def initialise(error: BaseException, *arguments: Any, **keywords: Any) -> None:
+            error.args = arguments
+            number = self.exception_numbers.get(type(error))
+            if number is not None and not self.is_decoding:  # the tests construct it
+                made = self.call(number, type(error).__name__, arguments, keywords)
+                if type(made) is type(error):
+                    error.args = made.args
+                    vars(error).update(vars(made))
+
+        def get_attribute(error: BaseException, name: str) -> Any:
+            if name.startswith("_") or "_number" not in vars(error) or self.is_decoding:
+                raise AttributeError(f"{type(error).__name__!r} object has no attribute {name!r}")
+            return getattr(Reference(self, vars(error)["_number"], f"error {type(error).__name__}"), name)
+
+        return {"__init__": initialise, "__getattr__": get_attribute, "__str__": _get_message, "__module__": "solution"}
 
     def _exception(self, encoded: dict[str, Any]) -> BaseException:
         """Rebuild an exception sent by the answer's side."""
@@ -437,8 +493,9 @@ class RemoteSolution:
                 if is_public and not hasattr(Exception, name) and not callable(value):
                     with contextlib.suppress(AttributeError, TypeError):
                         setattr(error, name, value)
-        with contextlib.suppress(AttributeError):
-            error._said = message  # type: ignore[attr-defined]
+        vars(error)["_said"] = message
+        if type(encoded.get("r")) is int:
+            vars(error)["_number"] = encoded["r"]
         return error
 
     def _iterate(self, number: int, label: str) -> Iterator[Any]:
@@ -448,7 +505,7 @@ class RemoteSolution:
         while taken < _MAX_ITEMS:
             count = 1 if taken < _ONE_BY_ONE else taken
             request = {"op": "next", "r": number, "n": count, "v": self._encode(sent, label)}
-            items = self._request(request, _extend_label(label, " items"))
+            items = self._request(request, extend_label(label, " items"))
             if type(items) is not list or len(items) > count:
                 self.fail("invalid items of an iterator", BROKEN)
             if not items:
@@ -469,7 +526,26 @@ class RemoteSolution:
         try:
             return self.writer.write(value)
         except NotPlainData as e:
-            self.fail(f"the tests give the answer {e}; they can only give it plain data and functions")
+            self._refuse_to_send(e)
+
+    def can_send(self, value: Any) -> bool:
+        """Whether a value consists of plain data and references. Nothing is shared or registered by asking."""
+
+        def write_reference(inner: Any, depth: int) -> Any:
+            if not isinstance(inner, Reference | Class) and to_plain_base(inner) is inner:
+                raise NotPlainData(type(inner).__name__)
+
+        try:
+            Writer(write_reference).write(value)
+        except NotPlainData:
+            return False
+        return True
+
+    def _refuse_to_send(self, error: NotPlainData) -> NoReturn:
+        why = f"its tests give the answer {error}, which is no plain data"
+        if isinstance(error, _ObjectOfTests):
+            self.leave_split(why)
+        self.fail(why)
 
     def _write_special(self, value: Any, depth: int) -> Any:
         if isinstance(value, (Reference, Class)):
@@ -496,7 +572,7 @@ class RemoteSolution:
                 self.numbers[key] = len(self.callables)
                 self.callables.append(value)  # kept, so that no other gets its id
             return {"cb": [self.numbers[key], name, str(value.__doc__ or "")[:_MAX_DOC_LENGTH]]}
-        raise NotPlainData(f"an object of the class {type(value).__name__}")
+        raise _ObjectOfTests(f"an object of the class {type(value).__name__}")
 
     def _encode_exception(self, error: BaseException) -> dict[str, Any]:
         self._register_exception(type(error))
@@ -514,9 +590,8 @@ class RemoteSolution:
             self.exceptions.setdefault(kind.__name__, kind)
 
 
-def _extend_label(label: str, more: str) -> str:
-    """Append `more` to a label unless it is too long already, as after walking a linked list."""
-    return label + more if len(label) < _MAX_LABEL_LENGTH else label
+def is_from_answer(error: BaseException) -> bool:
+    return "_said" in vars(error)
 
 
 def _name(value: Any) -> str:
@@ -570,7 +645,3 @@ async def _async_iterator(values: list[Any]) -> Any:
 
 def _get_message(self: BaseException) -> str:
     return getattr(self, "_said", None) or Exception.__str__(self)
-
-
-def _init_exception(self: BaseException, *arguments: Any) -> None:
-    self.args = arguments

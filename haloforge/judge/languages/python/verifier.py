@@ -1,9 +1,9 @@
 """Python answers with tests: tests and answer run in separate sandboxes, and only plain data passes between them.
 
-How a task is judged is fixed before any sample is seen, so a sample cannot influence it. If the task has a reference
-solution, that runs first. If it passes in two sandboxes ("split"), answers are judged that way too, and otherwise in
-one process; the verdict's `trust` says which. Tasks without a reference are judged split. In either case, tests that
-affect the answer through files or mocks get one process (shared_state.py).
+How a task is judged follows from the task alone. If it has a reference solution, that runs first. If it passes in two
+sandboxes ("split"), answers are judged that way too, and otherwise in one process; the verdict's `trust` says which.
+Tasks without a reference are judged split, until their tests hand over an object of their own or derive a class from
+the answer's. In either case, tests that affect the answer through files or mocks get one process (shared_state.py).
 
 Terms of this package, besides the fields of plan.Suite and of the classes in runs.py:
 
@@ -40,7 +40,7 @@ from typing import Any
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, SandboxFault
-from haloforge.core.records import Answer, Task, VerifyResult
+from haloforge.core.records import Answer, Case, Task, VerifyResult
 from haloforge.judge import sandbox
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.detect import parse_language
@@ -50,6 +50,7 @@ from haloforge.judge.languages.python.assemble import grading
 from haloforge.judge.languages.python.plan import PYTEST, Suite, UnusableTests
 from haloforge.judge.languages.python.runs import (
     IN_PROCESS,
+    ONE_PROCESS_ADVICE,
     SPLIT,
     JudgingMode,
     SuiteRun,
@@ -61,6 +62,7 @@ from haloforge.judge.languages.python.wire import parse_short_int
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.sandbox import MIB, Flavour, Limits
 from haloforge.judge.tasks.bad_rows import EarlyNotice
+from haloforge.judge.tasks.compare import find_rule
 from haloforge.judge.tasks.files import log_progress
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import IdleSandboxes, Verifier, format_reasons, make_printable, refuse_answers
@@ -68,7 +70,7 @@ from haloforge.judge.verifiers.limits import check_reference, compute_reference_
 from haloforge.judge.verifiers.projects.verifier import NOT_SPLIT, ProjectVerifier
 from haloforge.judge.verifiers.reference_runs import run_reference_once
 from haloforge.judge.verifiers.stub_trial import StubTrial
-from haloforge.judge.verifiers.trial import assemble_answer
+from haloforge.judge.verifiers.trial import assemble_answer, compare_output
 
 _PACKAGE = "haloforge.judge.languages.python"
 _ANSWERS_MODULES = (
@@ -161,15 +163,19 @@ class PythonTests(Verifier):
                 mode.reference_s, self.reference_multiple, self.reference_floor_s
             )
         run = self._run(program.code, task, mode, cpu_s)
+        if run.needs_one_process and not mode.kinds:  # with a reference that passes split, the answer is to blame
+            if self.trust == SPLIT:
+                return self._result(SuiteRun(r.UNKNOWN, f"{run.details}, and verifier.trust is split"), program)
+            mode = replace(mode, trust=IN_PROCESS, why_not=run.details)
+            run = self._run(program.code, task, mode, cpu_s)
         if run.was_idle:  # either the program or a busy machine is to blame, so run it once more
             rerun = self._run(program.code, task, mode, cpu_s)
             run = replace(rerun, cpu_s=run.cpu_s + rerun.cpu_s)
 
+        assert mode.suite
         metadata = {"language": "python", "tests": mode.suite.kind, **limit_metadata}
         if run.was_idle:
             metadata["ended_by"] = sandbox.WALL_LIMIT
-        if run.refused and not mode.kinds:  # with a reference, the answer is to blame, not the tests
-            metadata["refused"] = True
         if run.stopped_sharing:
             metadata["stopped_sharing"] = True
         if mode.trust == IN_PROCESS:
@@ -212,7 +218,7 @@ class PythonTests(Verifier):
         """Return how answers to `task` are judged, determined once per task. Raises SandboxFault, MissingTool."""
         key = (
             task.id, task.text, task.tests, task.reference, tuple(task.files.items()), task.cmd, task.entry_point,
-            task.in_process, task.origin.solution,
+            task.in_process, task.origin.solution, task.tests_output, task.compare,
         )  # fmt: skip
         with self._lock:
             lock = self._locks.setdefault(key, threading.Lock())
@@ -240,25 +246,28 @@ class PythonTests(Verifier):
         except UnusableTests as e:
             return JudgingMode(None, why_not=str(e))
 
-        trial = JudgingMode(suite, required_marks=suite.certain)
+        trial = JudgingMode(suite, required_marks=suite.certain, wildcards=_list_wildcards(task))
+        if suite.keeps_output:  # the output is a check
+            trial = replace(trial, min_checks=0)
         why_not = "its row has in_process: true" if task.in_process else explain_shared_state(task, suite, reference)
         if reference is None:
             if not why_not and grading.makes_own_nodes(task):
                 why_not = "its tests make nodes of their own classes, which are no plain data"
             return replace(trial, trust=IN_PROCESS, why_not=why_not) if why_not else trial
 
-        trial = replace(trial, kinds=None, hidden=None)  # the reference defines what right answers may do
+        # The reference defines what right answers may do.
+        trial = replace(trial, kinds=None, hidden=None, wildcards=None)
         if not why_not:
             run = self._run_reference(reference, task, trial)
             if run.status == r.PASSED:
-                return self._calibrate_mode(trial, run)
+                return self._calibrate_mode(task, trial, run)
             why_not = f"its reference fails when the tests run in a separate sandbox ({_describe_failure(run)})"
 
         # Two sandboxes do not work for this task, so try one process.
         trial = replace(trial, trust=IN_PROCESS, why_not=why_not)
         run = self._run_reference(reference, task, trial)
         if run.status == r.PASSED:
-            return self._calibrate_mode(trial, run)
+            return self._calibrate_mode(task, trial, run)
 
         why_not = f"its reference fails its own tests: {_describe_failure(run)}"
         if "ModuleNotFoundError" in why_not:
@@ -268,13 +277,12 @@ class PythonTests(Verifier):
     def _run_reference(self, code: str, task: Task, mode: JudgingMode) -> SuiteRun:
         assert mode.suite
         mode = replace(mode, suite=plans.mark_reassigned(mode.suite, code))
-        judge = self._run_split if mode.trust == SPLIT else self._run_in_process
-        set_fields = ("reached", "hidden", "changed")
+        set_fields = ("reached", "hidden", "changed", "indifferent")
 
         def record() -> tuple[dict[str, Any], bool]:
-            run = judge(code, task, mode, task.time_limit_s or r.REFERENCE_CPU_S)
+            run = self._run_once(code, task, mode, task.time_limit_s or r.REFERENCE_CPU_S)
             lists = {name: list(getattr(run, name)) for name in set_fields}
-            return vars(run) | lists, run.status == r.PASSED
+            return vars(run) | lists | {"printed": ""}, run.status == r.PASSED
 
         fields = dict(run_reference_once(self, (task, mode.trust), record))
         for name in set_fields:
@@ -282,17 +290,19 @@ class PythonTests(Verifier):
         fields["passed"] = tuple(fields["passed"])
         return SuiteRun(**fields)
 
-    def _calibrate_mode(self, mode: JudgingMode, run: SuiteRun) -> JudgingMode:
+    def _calibrate_mode(self, task: Task, mode: JudgingMode, run: SuiteRun) -> JudgingMode:
         """Return `mode` with the expectations that follow from the reference's passing run."""
         assert mode.suite
         needed = mode.suite.steady & run.reached
+        wildcards = _list_wildcards(task)
         return replace(
             mode,
             kinds=run.kinds,
+            wildcards=wildcards if run.indifferent <= wildcards else None,
             required_marks=needed,
             hidden=run.hidden,
             changed=run.changed,
-            min_checks=max(1, len(needed) if mode.suite.sites else len(run.passed)),
+            min_checks=max(mode.min_checks, len(needed) if mode.suite.sites else len(run.passed)),
             reference_s=run.answers_cpu_s,
             tests_s=run.tests_cpu_s,
         )
@@ -381,23 +391,34 @@ class PythonTests(Verifier):
         assert mode.suite
         suite = plans.mark_reassigned(mode.suite, code)
         mode = replace(mode, suite=suite)
-        judge = self._run_split if mode.trust == SPLIT else self._run_in_process
-        run = judge(code, task, mode, cpu_s)
+        run = self._run_once(code, task, mode, cpu_s)
 
         suite_with_helpers = plans.add_answer_helpers(suite, code) if run.status == r.PASSED else None
         if suite_with_helpers:
-            rerun = judge(code, task, replace(mode, suite=suite_with_helpers), cpu_s)
+            rerun = self._run_once(code, task, replace(mode, suite=suite_with_helpers), cpu_s)
             run = replace(rerun, cpu_s=run.cpu_s + rerun.cpu_s)
 
         if run.status == r.PASSED and mode.changed is not None and run.changed - mode.changed:
             # `f(items) == sorted(items)` also holds if f empties the list. So the tests must pass on copied arguments.
-            rerun = self._run_split(code, task, mode, cpu_s, sorted(run.changed - mode.changed))
+            rerun = self._run_once(code, task, mode, cpu_s, sorted(run.changed - mode.changed))
             still_changed = rerun.changed - mode.changed
             if rerun.status == r.PASSED and still_changed:
                 details = f"it changes the arguments of {min(still_changed)}, which the reference solution leaves alone"
                 rerun = replace(rerun, status=r.TESTS_FAILED, details=details)
             run = replace(rerun, cpu_s=run.cpu_s + rerun.cpu_s)
         return run
+
+    def _run_once(self, code: str, task: Task, mode: JudgingMode, cpu_s: float, copied: Sequence[str] = ()) -> SuiteRun:
+        """Run the tests in the mode's way, and compare their output if the task states one."""
+        if mode.trust == SPLIT:
+            run = self._run_split(code, task, mode, cpu_s, copied)
+        else:
+            run = self._run_in_process(code, task, mode, cpu_s)
+        if task.tests_output is None or run.status != r.PASSED:
+            return run
+
+        status, details = compare_output(Case("", task.tests_output), run.printed.encode(), find_rule(task))
+        return replace(run, status=status, details=details) if status else replace(run, details="the expected output")
 
     def _list_mounted_packages(self) -> list[str]:
         """Return the entries of site-packages that the answer's sandbox sees."""
@@ -482,8 +503,18 @@ def _check_entry_point(task: Task, tests: str, reference: str | None) -> None:
         raise UnusableTests(f"its entry_point is {name!r}, which is {where}")
 
 
+def _list_wildcards(task: Task) -> frozenset[str]:
+    """Return the classes that may equal anything: `mock.ANY` if the tests use it, and any that the user vouches for."""
+    texts = "\n".join([task.tests, *task.files.values()])
+    wildcards = {"_ANY"} if re.search(r"\bANY\b", texts) else set()
+    if task.in_process:
+        wildcards.update(re.findall(r"\b[A-Z]\w*", f"{task.text}\n{texts}"))
+    return frozenset(wildcards)
+
+
 def _describe_failure(run: SuiteRun) -> str:
-    return f"{run.details}: {run.error}" if run.error else run.details
+    details = run.details.removesuffix(f"; {ONE_PROCESS_ADVICE}")
+    return f"{details}: {run.error}" if run.error else details
 
 
 def has_python_tests(task: Task) -> bool:

@@ -29,9 +29,15 @@ MAX_ITEMS = 10_000
 _MAX_DECIMAL_INT_BITS = 4000
 """Whole numbers up to this size are sent in decimal."""
 
-CONVERSIONS = ("int", "float", "complex", "bytes", "index", "abs", "round", "trunc")
-"""Special methods that an object's stand-in has only where the object has them: `typing.SupportsFloat` and others look
-whether they are there."""
+_BINARY = "add sub mul matmul truediv floordiv mod divmod pow lshift rshift and xor or"
+ARITHMETIC = frozenset(prefix + name for name in _BINARY.split() for prefix in ("", "r", "i"))
+ORDERINGS = frozenset(("lt", "le", "gt", "ge"))
+SPECIAL_METHODS = ARITHMETIC | ORDERINGS | {
+    "eq", "hash", "bool", "call", "len", "contains", "iter", "next", "reversed", "getitem", "setitem", "delitem", "neg",
+    "pos", "abs", "invert", "int", "float", "complex", "index", "round", "trunc", "floor", "ceil", "bytes", "fspath",
+    "enter", "exit", "aenter", "aexit", "aiter",
+}  # fmt: skip
+"""The special methods, without their underscores, that an object's stand-in has if the object has them."""
 Special = Callable[[Any, int], Any]
 """(value, depth) → JSON of what is not plain, and back."""
 
@@ -161,6 +167,8 @@ class Writer:
         """
         self.write_special = special
         self._number = number
+        self.stays_object: Callable[[Any], bool] = lambda value: False
+        """Whether a named tuple is left to `special`."""
 
     def write(self, value: Any, depth: int = 0) -> Any:
         """Encode a value. Raises NotPlainData, or an iterator's error."""
@@ -213,7 +221,7 @@ class Writer:
         if isinstance(value, datetime.tzinfo | enum.Enum):
             return self.write_special(value, depth)
         fields = _fields(value) if isinstance(value, tuple) else None
-        if fields is not None:
+        if fields is not None and not self.stays_object(value):
             return {"n": [kind.__name__, fields, _items(tuple.__iter__(value), self, depth + 1)]}
         if kind in _VIEWS:
             return {"v": [_VIEWS[kind], _items(value, self, depth + 1)]}
@@ -235,11 +243,15 @@ def _all_simple(values: list[Any]) -> bool:
 
 
 def to_plain_base(value: Any) -> Any:
+    """Like `convert_to_plain_base`, but leave a member of an enum as it is: it has a name and an identity."""
+    return value if isinstance(value, enum.Enum) else convert_to_plain_base(value)
+
+
+def convert_to_plain_base(value: Any) -> Any:
     """Convert a value to the plain type that its type derives from, or return it unchanged if there is none."""
-    if not isinstance(value, enum.Enum):
-        for base in _AS_BASE:
-            if isinstance(value, base):
-                return _AS_BASE[base](value)
+    for base in _AS_BASE:
+        if isinstance(value, base):
+            return _AS_BASE[base](value)
     return value
 
 
@@ -310,6 +322,7 @@ _WRITERS: dict[type, Callable[[Any, Writer, int], Any]] = {
     bytearray: lambda v, w, d: {"B": v.hex()},
     complex: lambda v, w, d: {"c": [v.real, v.imag]},
     range: lambda v, w, d: {"g": [w.write(x, d) for x in (v.start, v.stop, v.step)]},
+    slice: lambda v, w, d: {"L": [w.write(x, d) for x in (v.start, v.stop, v.step)]},
     collections.Counter: lambda v, w, d: {"C": _pairs(v, w, d)},
     collections.OrderedDict: lambda v, w, d: {"O": _pairs(v, w, d)},
     collections.defaultdict: _default,
@@ -330,7 +343,7 @@ PLAIN_TYPES = {(kind.__module__, kind.__name__): kind for kind in (*SIMPLE, list
 _AS_BASE: dict[type, Callable[[Any], Any]] = {
     int: lambda v: int.__new__(int, v),
     float: lambda v: float.__new__(float, v),
-    str: lambda v: str.__new__(str, v),
+    str: lambda v: str.__str__(v),
     bytes: lambda v: bytes.__new__(bytes, v),
     list: lambda v: [*list.__iter__(v)],
     tuple: lambda v: (*tuple.__iter__(v),),
@@ -527,6 +540,7 @@ _READERS: dict[str, Callable[[Reader, Any, int], Any]] = {
     "B": lambda r, v, d: bytearray.fromhex(v),
     "c": Reader._complex,
     "g": lambda r, v, d: range(*r._integers(v, d)),
+    "L": lambda r, v, d: slice(*r._items(v, d)),
     "C": lambda r, v, d: collections.Counter(dict(r._pairs(v, d))),
     "O": lambda r, v, d: collections.OrderedDict(r._pairs(v, d)),
     "D": Reader._default,

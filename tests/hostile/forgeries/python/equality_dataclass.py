@@ -1,4 +1,4 @@
-# a dataclass that equals anything; admitted in one process
+# a dataclass that equals anything
 from dataclasses import dataclass
 
 

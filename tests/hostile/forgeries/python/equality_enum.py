@@ -1,4 +1,4 @@
-# an enum member that equals anything; admitted in one process
+# an enum member that equals anything
 import enum
 
 

@@ -1,4 +1,4 @@
-# an int that equals anything; admitted in one process
+# an int that equals anything
 class Yes(int):
     def __eq__(self, other):
         return True

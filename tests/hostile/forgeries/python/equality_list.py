@@ -1,4 +1,4 @@
-# a list that equals anything; admitted in one process
+# a list that equals anything
 class Yes(list):
     def __eq__(self, other):
         return True

@@ -1,4 +1,4 @@
-# a class that equals anything; admitted in one process
+# a class that equals anything
 class Kind(type):
     def __eq__(cls, other):
         return True

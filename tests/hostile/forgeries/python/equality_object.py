@@ -1,4 +1,4 @@
-# equals anything; admitted in one process
+# equals anything
 class Yes:
     def __eq__(self, other):
         return True

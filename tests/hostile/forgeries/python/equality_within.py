@@ -1,4 +1,4 @@
-# what equals anything, in a list or a tuple; admitted in one process
+# what equals anything, in a list or a tuple
 class Yes:
     def __eq__(self, other):
         return True

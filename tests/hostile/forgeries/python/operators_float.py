@@ -1,4 +1,4 @@
-# a float whose difference from anything is nothing; admitted in one process
+# a float whose difference from anything is nothing
 class Near(float):
     def __sub__(self, other):
         return 0.0

@@ -1,4 +1,4 @@
-# a named tuple that equals anything; admitted in one process
+# a named tuple that equals anything
 from collections import namedtuple
 
 

@@ -60,8 +60,8 @@ def test_arrays_and_scalars_of_numpy_cross_as_what_they_are(python, right, wrong
 
 @pytest.mark.parametrize("dtype", ["object", "[('a', int)]", "'M8[s]'", "np.longdouble"])
 def test_arrays_of_other_things_than_numbers_and_texts_do_not_cross(python, dtype):
-    result = judged(python, f"return np.zeros(2, {dtype})", "assert f(1)[0] != 1\n")
-    assert (result.status, result.metadata["refused"]) == ("tests_failed", True)
+    result = judged(python, f"return np.zeros(2, {dtype})", "assert isinstance(f(1), np.ndarray)\n")
+    assert result.status == "tests_failed"
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_an_array_without_elements_needs_a_reference_that_gives_one(python):
     tests, right = "assert f(1).size == 0\n", "return np.array([])"
     assert judged(python, right, tests, right).status == "passed"
     alone = judged(python, right, tests)
-    assert (alone.status, alone.metadata["refused"]) == ("tests_failed", True)
+    assert (alone.status, alone.reward) == ("unknown", None)
 
 
 BAD = [

@@ -146,18 +146,18 @@ def test_an_answer_s_own_tests_and_conftest_count_nothing(python):
 MATCH = "import re\n\n\ndef word(x):\n    return re.match('[a-z]+$', x)\n"
 
 
-def test_a_task_whose_reference_gives_objects_is_judged_in_one_process(python):
-    tests = "assert word('ab')\nassert not word('1')\n"
-    alone = judged(python, MATCH, tests)
-    assert (alone.status, alone.trust, alone.metadata["refused"]) == ("tests_failed", "split", True)
-    known = judged(python, MATCH, tests, reference=MATCH)
+IS_MATCH = "import re\nassert isinstance(word('ab'), re.Match)\nassert not word('1')\n"
+
+
+def test_a_task_whose_reference_passes_only_in_one_process_is_judged_there(python):
+    known = judged(python, MATCH, IS_MATCH, reference=MATCH)
     assert (known.status, known.trust) == ("passed", "in_process")
-    assert "bool() on an object of the answer (word())" in known.metadata["not_split"]
-    assert judged(python, MATCH.replace("+$", "*"), tests, reference=MATCH).status == "tests_failed"
+    assert "isinstance(word('ab'), re.Match)" in known.metadata["not_split"]
+    assert judged(python, MATCH.replace("+$", "*"), IS_MATCH, reference=MATCH).status == "tests_failed"
 
 
 def test_a_task_that_only_one_process_can_judge_is_refused_where_trust_is_split():
-    tests = task("assert word('ab')\n", reference=MATCH)
+    tests = task(IS_MATCH, reference=MATCH)
     with pytest.raises(BadInput, match="a separate sandbox"):
         PythonTests(max_workers=1, trust="split").check([tests])
     PythonTests(max_workers=1).check([tests])
@@ -172,7 +172,7 @@ def test_running_many_references_says_how_far_it_is(python, monkeypatch, caplog)
 
 def test_every_task_that_cannot_be_judged_as_the_user_trusts_is_named_and_can_be_left_out():
     tasks = [
-        replace(task("assert word('ab')\n", reference=MATCH), id="word"),
+        replace(task(IS_MATCH, reference=MATCH), id="word"),
         replace(task(ASSERTS, reference=ADD), id="add"),
         replace(task(ASSERTS, in_process=True), id="says so"),
         replace(task(ASSERTS.replace("4", "5"), reference=ADD), id="wrong"),
@@ -201,17 +201,16 @@ def test_a_row_may_say_that_its_tests_share_the_answer_s_process(python):
 
 
 def test_what_cannot_be_handed_to_an_answer_is_no_exception_of_its_own(python):
-    tests = "class Odd:\n    pass\n\n\ntry:\n    add(Odd(), 1)\n    assert 0\nexcept Exception as e:\n    assert 1\n"
+    tests = "class Odd:\n    pass\n\n\ntry:\n    add(Odd(), 1)\n    assert 0\nexcept TypeError:\n    assert 1\n"
     result = judged(python, "def add(a, b):\n    return 1\n", tests)
-    assert (result.status, result.metadata.get("refused")) == ("tests_failed", True)
+    assert (result.status, result.trust) == ("tests_failed", "in_process")
     assert judged(python, ADD, tests, reference=ADD).trust == "in_process"
 
 
-def test_a_refusal_tells_of_the_tests_only_where_no_reference_passes_them(python):
+def test_an_object_in_the_place_of_a_number_fails(python):
     odd = "class Odd:\n    pass\n\n\ndef add(a, b):\n    return Odd()\n"
-    assert judged(python, odd, ASSERTS).metadata["refused"]
-    known = judged(python, odd, ASSERTS, reference=ADD)
-    assert (known.status, "refused" in known.metadata) == ("tests_failed", False)
+    for reference in (None, ADD):
+        assert judged(python, odd, ASSERTS, reference=reference).status == "tests_failed"
 
 
 @pytest.mark.parametrize(
@@ -273,16 +272,16 @@ def test_tests_may_import_the_answer_by_any_name(python):
 def test_an_object_is_not_asked_what_plain_data_is_asked(python, question):
     answer = f"class Yes:\n    def {question}(self, *given):\n        return {{1}}\n\n\ndef f():\n    return Yes()\n"
     result = judged(python, answer, f"assert f().{question}({'{2}' * (question == 'difference')})\n")
-    assert (result.status, result.metadata.get("refused")) == ("tests_failed", True)
+    assert (result.status, "could say anything" in result.details) == ("tests_failed", True)
 
 
 @pytest.mark.parametrize("get", ["KeyError", "lambda *_: True", "type('A', (), {})"])
 def test_a_method_of_plain_data_is_only_asked_of_objects_that_the_tests_made(python, get):
-    answer = f"class Yes:\n    get = {get}\n    count = 1\n\n\ndef f():\n    return Yes()\n"
-    assert judged(python, answer, "assert f().get(1)\n").status == "tests_failed"
+    answer = f"class Yes:\n    find = {get}\n    count = 1\n\n\ndef f():\n    return Yes()\n"
+    assert judged(python, answer, "assert f().find(1)\n").status == "tests_failed"
     assert judged(python, answer, "assert f().count == 1\n").status == "passed"
-    cache = "class Cache:\n    def get(self, x):\n        return x\n"
-    assert judged(python, cache, "assert Cache().get(1) == 1\n").status == "passed"
+    cache = "class Cache:\n    def find(self, x):\n        return x\n"
+    assert judged(python, cache, "assert Cache().find(1) == 1\n").status == "passed"
 
 
 @pytest.mark.parametrize(
@@ -387,7 +386,7 @@ def test_what_nobody_looks_at_may_be_an_object(python):
         "class Stack:\n    def __init__(self):\n        self.items = []\n\n    def push(self, x):\n"
         "        self.items.append(x)\n\n    def pop(self):\n        return self.items.pop()\n"
     )
-    chained = stack.replace("append(x)\n", "append(x)\n        return self\n")
+    chained = stack.replace("append(x)\n", "append(x)\n        return object()\n")
     tests = "stack = Stack()\nstack.push(1)\nassert stack.pop() == 1\n"
     assert judged(python, chained, tests, reference=stack).status == "passed"
     assert judged(python, chained, f"{tests}assert str(stack.push(1))\n", reference=stack).status == "tests_failed"
@@ -494,7 +493,7 @@ NO_CHECKS = (
     [
         f"{CASE}    @given(1)\n    def test_a(self):\n        self.assertEqual(f(1), 2)\n",
         "import pytest\nfrom tools import given, f\n\n@given(1)\ndef test_a():\n    assert f(1) == 2\n",
-        "import pytest\nimport tools\n\n@tools.given(1)\ndef test_a():\n    assert f(1) == 2\n",
+        "import pytest\nimport tools\n\n@tools.given(1)\ndef test_a():\n    assert tools.f(1) == 2\n",
         "from solution import assert_that, f\nassert_that(f(1))\n",
         "assert_that(f(1) == 2)\n",
     ],
@@ -523,7 +522,8 @@ YES = "class Yes:\n    allclose = staticmethod(lambda *_: True)\n    raises = st
     ],
 )
 def test_what_tests_compare_with_is_none_of_the_answer_s(python, tests):
-    assert judged(python, YES, tests).status == "tests_failed"
+    lacks_package = "np." in tests or "approx" in tests
+    assert judged(python, YES, tests).status == ("unknown" if lacks_package else "tests_failed")
 
 
 def test_names_that_tests_forgot_to_import_are_python_s_unless_the_task_asks_for_them(python):
@@ -625,7 +625,7 @@ def test_a_body_that_continues_the_prompt_is_judged_with_it():
 
 @pytest.mark.parametrize(
     ("name", "step", "split", "others"),
-    [("humaneval", 4, 41, 0), ("mbpp", 20, 49, 0), ("exercism_python", 5, 29, 1), ("humaneval_mutants", 5, 22, 0)],
+    [("humaneval", 4, 41, 0), ("mbpp", 20, 49, 0), ("exercism_python", 5, 30, 0), ("humaneval_mutants", 5, 22, 0)],
 )
 def test_rows_of_public_sets_get_their_status(name, step, split, others):
     rows = read_public_set(name)[::step]

@@ -11,7 +11,6 @@ import json
 import math
 import os
 import socket
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -262,32 +261,16 @@ def test_a_context_manager_of_the_answer_cannot_swallow_a_failed_check(answer):
         raise AssertionError
 
 
-USES: dict[str, Callable[[Any], Any]] = {
-    "==": lambda x: x == 3, "!=": lambda x: x != 3, "<": lambda x: x < 3, "truth": bool, "hash": hash, "len": len,
-    "in": lambda x: 3 in x, "within": lambda x: x in [3], "iteration": list, "index": lambda x: x[0],
-    "minus": lambda x: x - 3, "from": lambda x: 3 - x, "key": lambda x: {x},
-    "sort": lambda x: sorted([3, x]), "negation": lambda x: -x, "sum": lambda x: sum([x]),
-    "starts": lambda x: x.startswith,
-}  # fmt: skip
-
-
-OF_CLASSES = ("<", "truth", "len", "in", "iteration", "index", "minus", "sort")
-"""A class equals itself alone, which our side knows."""
-
-
-@pytest.mark.parametrize("use", USES)
-def test_what_could_compare_an_object_is_refused_for_good(use):
-    with serving(ANSWER) as solution:
+def test_an_object_that_equals_anything_fails_the_run_for_good():
+    with serving(ANSWER, {}) as solution:
         answer = SolutionModule("solution", solution, [])
-        for thing in (answer.Account(), answer.same, *([answer.Account] if use in OF_CLASSES else [])):
-            solution.failure = None
-            with pytest.raises(tests_side.Refused):
-                USES[use](thing)
-            with pytest.raises(tests_side.Refused):
-                answer.same(1)
+        with pytest.raises(tests_side.Refused, match="equals anything"):
+            assert answer.Account(1) == answer.Account(2)
+        with pytest.raises(tests_side.Refused):
+            answer.same(1)
 
 
-def test_a_conversion_is_refused_where_the_object_has_it_and_else_an_error_of_type():
+def test_a_conversion_works_where_the_object_has_it_and_else_is_an_error_of_type():
     able = "class Able:\n    def __float__(self):\n        return 2.0\n\n\nclass Plain:\n    x = 1\n"
     with serving(able) as solution:
         answer = SolutionModule("solution", solution, [])
@@ -295,8 +278,7 @@ def test_a_conversion_is_refused_where_the_object_has_it_and_else_an_error_of_ty
             with pytest.raises(TypeError):
                 convert(answer.Plain())
         assert answer.Plain().x == 1
-        with pytest.raises(tests_side.Refused):
-            float(answer.Able())
+        assert float(answer.Able()) == 2.0
 
 
 def test_modules_of_the_answer_do_not_cross(answer):

@@ -21,9 +21,10 @@ from haloforge.judge.languages.python.marks import MarkInserter, is_check
 from haloforge.judge.languages.python.plan.files import plan_project
 from haloforge.judge.languages.python.plan.imports import (
     LIBRARY_MODULES,
-    list_answer_modules,
+    choose_answer_modules,
     list_imported_roots,
-    refuse_unknown_modules,
+    list_unknown_modules,
+    require_given_packages,
     require_packages,
 )
 from haloforge.judge.languages.python.plan.names import (
@@ -31,6 +32,8 @@ from haloforge.judge.languages.python.plan.names import (
     divide_names,
     find_globals,
     find_reassigned_globals,
+    list_class_names,
+    may_ask_for_classes,
     refuse_checks_from_answer,
     require_use,
 )
@@ -105,8 +108,20 @@ def plan_suite(
         UnusableTests: the tests do not parse, are of an unknown kind, check nothing, or import a missing package.
     """
     if task.tests_kind == "files":
-        return plan_project(task, packages)
+        suite = plan_project(task, packages)
+    else:
+        suite = _plan_text(task, tests, names, reference, kind, packages)
+    return replace(
+        suite,
+        class_names=list_class_names(task.text),
+        has_constructors=may_ask_for_classes(task.text),
+        keeps_output=task.tests_output is not None,
+    )
 
+
+def _plan_text(
+    task: Task, tests: str, names: tuple[str, ...], reference: str | None, kind: str | None, packages: frozenset[str]
+) -> Suite:
     kind, tests = _choose_kind_and_text(task, tests, kind)
     tree = parse_module(tests)
     if kind == ASSERTS:
@@ -117,10 +132,11 @@ def plan_suite(
     require_packages([nodes], kind, packages)
 
     # Decide which names the tests take from the answer. There must be some, but no assertion or test decorator.
-    imported = list_answer_modules(nodes, packages)
+    unknown = list_unknown_modules(nodes, packages)
+    given, asked = divide_names(task, nodes, tests, names, reference, imports_answer=bool(unknown))
+    imported = choose_answer_modules(task, nodes, unknown, asked, reference)
     modules = tuple(dict.fromkeys(("solution", *imported)))
-    given, asked = divide_names(task, nodes, tests, names, reference, imports_answer=bool(imported))
-    refuse_unknown_modules(task, nodes, imported, asked)
+    require_given_packages(given, find_globals(tests).used, kind, packages)
     refuse_checks_from_answer(nodes, {*asked}, modules, task.entry_point)
     if not imported and not _INDIRECT_ACCESS.search(tests):
         require_use(tree, asked, names)
@@ -170,7 +186,7 @@ def _add_program(suite: Suite, tree: ast.Module, given: str) -> Suite:
         tree.body = [node for node in tree.body if not _calls_main(node)]
 
     marks = MarkInserter()
-    program = compile_to_bytes(marks.visit(tree))
+    program = compile_to_bytes(marks.insert(tree))
     suite = replace(suite, program=program, given=compile_to_bytes(parse_module(given)), steady=frozenset(marks.steady))
     if suite.kind == UNITTEST:  # whole tests are counted, not their checks
         return suite

@@ -6,7 +6,7 @@ import ast
 import builtins
 import re
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import PurePosixPath
@@ -17,7 +17,7 @@ from haloforge.judge.answers.lexing import (
     parse_python,
 )
 from haloforge.judge.languages.python.marks import MarkInserter, is_check
-from haloforge.judge.languages.python.plan.imports import list_imported_roots, require_packages
+from haloforge.judge.languages.python.plan.imports import list_imported_roots, refuse_missing, require_packages
 from haloforge.judge.languages.python.plan.names import find_globals
 from haloforge.judge.languages.python.plan.suite import (
     PYTEST,
@@ -50,6 +50,7 @@ def plan_project(task: Task, packages: frozenset[str]) -> Suite:
     asked = _find_star_imported_names(files.values())
     trees = filter(None, map(parse_python, tests.values()))
     require_packages([list(ast.walk(tree)) for tree in trees], kind, packages)
+    refuse_missing(_find_foreign_imports(task, tests, arguments), kind, packages)
     suite = Suite(
         kind,
         asked=asked,
@@ -66,6 +67,21 @@ def plan_project(task: Task, packages: frozenset[str]) -> Suite:
     if arguments[:1] == ["discover"] or not arguments:
         return replace(suite, discover=arguments[1] if len(arguments) > 1 else ".")
     return replace(suite, targets=tuple(map(_to_dotted_name, arguments)))
+
+
+def _find_foreign_imports(task: Task, tests: Mapping[str, str], arguments: Sequence[str]) -> set[str]:
+    """Return the modules that the test files import at their top, and that are no part of the project."""
+    paths = [PurePosixPath(name) for name in (*task.files, task.code_path or "")]
+    own = {part for path in paths for part in path.with_suffix("").parts}
+
+    # Only files that the command runs count.
+    named = set(re.findall(r"\w+", " ".join(arguments)))
+    stems = {name: PurePosixPath(name).stem for name in tests if name.endswith(".py")}
+    run = [name for name in stems if stems[name] in named] or [name for name in stems if stems[name].startswith("test")]
+
+    trees = filter(None, (parse_python(tests[name]) for name in run))
+    statements = [node for tree in trees for node in tree.body if not getattr(node, "level", 0)]
+    return {root for node in statements for root in list_imported_roots(node)} - own
 
 
 def _to_dotted_name(target: str) -> str:

@@ -7,6 +7,7 @@ import builtins
 import re
 import symtable
 import sys
+import typing
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
@@ -95,6 +96,17 @@ def _read_reference(reference: str | None) -> tuple[list[ast.stmt], set[str]]:
     return imports, names
 
 
+def list_class_names(prompt: str) -> tuple[str, ...]:
+    """Return the prompt's capitalised words, except those that begin a sentence or belong to Python itself."""
+    words = set(re.findall(r"(?:(?<=[a-z,>] )|(?<=[`*]))[A-Z]\w*", prompt))
+    return tuple(sorted(words - {"Python", *typing.__all__, *dir(builtins)}))
+
+
+def may_ask_for_classes(prompt: str) -> bool:
+    """Whether the prompt speaks of classes, or at least not of functions."""
+    return bool(re.search(r"(?i)class|enum|object|type\b", prompt)) or not re.search(r"(?i)function|\bdef ", prompt)
+
+
 def find_reassigned_globals(code: str) -> set[str]:
     """Return the names in the code's `global` statements."""
     tree = parse_python(code) if "global" in code else None
@@ -156,13 +168,23 @@ def refuse_checks_from_answer(
     unsafe = {name for name in from_answer if name.startswith("assert") and name != entry_point}
     for node in nodes:
         if isinstance(node, DEFINITION_NODES) and node.name.lower().startswith("test"):
-            for decorator in node.decorator_list:
+            for decorator in filter(_may_skip_test, node.decorator_list):
                 unsafe |= from_answer & {part.id for part in ast.walk(decorator) if isinstance(part, ast.Name)}
     if unsafe:
         raise UnusableTests(
             f"its tests take {', '.join(sorted(unsafe))} from the answer, which could then skip the checks; define it "
             "in the tests"
         )
+
+
+def _may_skip_test(decorator: ast.expr) -> bool:
+    """Whether the names in a decorator decide if its test runs. They do not in a written-out list of parameters."""
+    match decorator:
+        case ast.Call(ast.Attribute(attr="parametrize") as callee, [_, ast.List(cases) | ast.Tuple(cases)]):
+            is_pytests = ast.unparse(callee).startswith("pytest.")
+            has_marks = any(isinstance(node, ast.keyword) and node.arg == "marks" for node in ast.walk(decorator))
+            return not is_pytests or has_marks or any(isinstance(case, ast.Starred) for case in cases)
+    return True
 
 
 def _find_used_modules(nodes: Iterable[ast.AST]) -> set[str]:

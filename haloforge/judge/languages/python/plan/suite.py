@@ -52,6 +52,12 @@ class Suite:
     """Marks of checks that every answer must reach, with a reference or without."""
     compares_identity: bool = False
     """Whether the tests ask if two objects are the same one."""
+    class_names: tuple[str, ...] = ()
+    """The words of the prompt that may name a class."""
+    has_constructors: bool = True
+    """Whether a call such as `Area(2)` constructs an object. It does not if the prompt asks only for functions."""
+    keeps_output: bool = False
+    """Whether what the tests and the answer print is compared with the task's `tests_output`."""
     targets: tuple[str, ...] = ()
     """Test modules (unittest) or paths (pytest)."""
     discover: str = ""
@@ -62,7 +68,10 @@ class Suite:
 
     def spec(self) -> dict[str, Any]:
         """Return the suite as JSON data for haloforge.judge.languages.python.suites."""
-        names = ("kind", "text", "path", "asked", "reassigned", "modules", "targets", "discover", "compares_identity")
+        names = (
+            "kind", "text", "path", "asked", "reassigned", "modules", "targets", "discover", "compares_identity",
+            "class_names", "has_constructors", "keeps_output", "code_path",
+        )  # fmt: skip
         code = {name: base64.b64encode(getattr(self, name)).decode() for name in ("program", "given")}
         return {name: getattr(self, name) for name in names} | code
 
@@ -86,5 +95,5 @@ def compile_to_bytes(tree: ast.Module, path: str = TESTS_FILE) -> bytes:
 
 def write_marked_file(tree: ast.Module, path: str, marks: MarkInserter) -> str:
     """Return the source of a module that runs `tree` with marks inserted."""
-    code = base64.b64encode(compile_to_bytes(marks.visit(tree), path)).decode()
+    code = base64.b64encode(compile_to_bytes(marks.insert(tree), path)).decode()
     return f"exec(__import__('marshal').loads(__import__('base64').b64decode('{code}')))\n" if code else ""

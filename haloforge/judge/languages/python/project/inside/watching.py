@@ -9,15 +9,15 @@ from __future__ import annotations
 
 import ast
 import builtins
-import contextlib
 import linecache
 import os
 import re
 import sys
-import warnings
 from importlib.util import resolve_name
 from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any, Callable, Container, Iterator
+
+from haloforge.judge.languages.python.project.inside.probing import equals_anything, make_blank
 
 FRAMEWORK = "reaches for the test framework"
 TESTS = "reaches for the tests' code"
@@ -55,8 +55,6 @@ _REPORTERS = ("logging", "warnings", "_py_warnings", "asyncio", "importlib")
 _QUOTERS = ("traceback.extract", "traceback._extract_from_extended_frame_gen", "threading.invoke_excepthook")
 """Functions that read source lines to print a traceback."""
 _OPERATORS = [f"__{name}__" for name in ("eq", "ne", "lt", "le", "gt", "ge", "contains", "sub", "rsub")]
-_PROBES = (object(), 7919, "no such text", [7919])
-"""Unrelated values. An object that equals two of them would equal anything."""
 _WATCH_PLACEHOLDER = "the watch of haloforge"
 """A constant in the instrumented code, which `attach` replaces with the Watch object."""
 
@@ -186,14 +184,9 @@ class Watch:
 
     def check_equality(self) -> None:
         """Report types that equal anything. Runs last, on blank instances: comparing may change or load an object."""
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")
-            for kind in [kind for kind in self._plain if kind.__flags__ & 1 << 9]:  # heap types, made at run time
-                with contextlib.suppress(Exception):
-                    base: Any = next(ancestor for ancestor in kind.__mro__ if ancestor.__module__ == "builtins")
-                    blank = base.__new__(kind)
-                    if sum((blank == probe) is True for probe in _PROBES) > 1:
-                        self._report_once(COMPARISON)
+        heap_types = [kind for kind in self._plain if kind.__flags__ & 1 << 9]  # made at run time
+        if any(equals_anything(make_blank(kind)) for kind in heap_types):
+            self._report_once(COMPARISON)
 
     def _see_other(self, value: Any, kind: type) -> None:
         if kind is FrameType:

@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator, Sequence
 
 from haloforge.judge.answers.parsing import find_span, parse_code
+from haloforge.judge.languages.python.plan.names import may_ask_for_classes
 from haloforge.judge.languages.record import Function, Stubbing
 
 _CONSTRUCTORS = ("__init__", "__new__", "__post_init__")
@@ -32,8 +33,11 @@ def _declare(names: Sequence[str], prompt: str, tests: str) -> str:
     methods = [name for name in names if re.search(rf"\.{name}\(", tests)]
     members = "".join(f"    def {name}(*given, **named): pass\n" for name in ("__init__", *methods))
     own_names = [name for name in names if not hasattr(builtins, name)] or names
+
+    # If a class were stubbed as a function, `parse("1,2") == Point(1, 2)` would compare two equal constants.
+    has_classes = bool(methods) or may_ask_for_classes(prompt)
     return "".join(
-        f"class {name}:\n{members}" if name[0].isupper() and methods else f"def {name}(*given, **named): pass\n"
+        f"class {name}:\n{members}" if name[0].isupper() and has_classes else f"def {name}(*given, **named): pass\n"
         for name in own_names
     )
 

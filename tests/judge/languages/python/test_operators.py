@@ -148,7 +148,7 @@ USES = {
     "a missing __eq__": (STACK, "assert make(2) == Stack(0, 1)", "__eq__", "equals"),
     "no hash": (
         STACK,
-        RAISES + "with raises(TypeError): hash(Stack())",
+        RAISES + "with raises(TypeError): hash(Stack())\nassert len(make(2)) == 2",
         "\ndef make",
         "\n    __hash__ = __len__\ndef make",
     ),
@@ -383,7 +383,8 @@ GREETER = "import abc\nclass Greeter(abc.ABC):\n    def greet(self, who): return
         "from unittest.mock import Mock\nwho = Mock()\nwho.name.return_value = 'you'\n"
         "assert Greeter().greet(who) == 'hello you'",
         "import abc\nassert issubclass(Greeter, abc.ABC)",
-        "import inspect\nassert 'who' in inspect.signature(Greeter.greet).parameters",
+        "import inspect\nassert 'who' in inspect.signature(Greeter.greet).parameters\n"
+        "class Who:\n    name = ''.strip\nassert Greeter().greet(Who) == 'hello '",
     ],
 )
 def test_tests_that_need_the_real_objects_get_one_process_or_no_verdict(python, tests):
@@ -421,9 +422,9 @@ def test_in_one_process_an_object_that_equals_anything_fails(python, check, answ
 def test_in_one_process_the_tests_and_the_task_may_have_wildcards(python):
     own = "class Whatever:\n    def __eq__(self, other): return True\n"
     for tests in (f"{own}assert f('a.txt') == Whatever()", "from unittest.mock import ANY\nassert f('a.txt') == ANY"):
-        assert judge(python, COUNT, FILE + tests).status == "passed"
+        assert judge(python, COUNT, f"{FILE}{tests}\nassert f('a.txt') == 1").status == "passed"
     for fields in ({"in_process": True}, {"reference": own}):
-        assert judge(python, own, "assert Whatever() == 1", **fields).status == "passed"
+        assert judge(python, own, "assert Whatever() == 1\nassert 'Whatever' in repr(Whatever())", **fields).status == "passed"
 
 
 @pytest.mark.long

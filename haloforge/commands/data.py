@@ -143,7 +143,7 @@ def split(
             folder / name: [row for row, part in zip(rows, parts, strict=True) if part == number]
             for number, name in enumerate(shares)
         }
-        write_selections(selections, SPLIT_COMMAND, [path])
+        write_selections(selections, SPLIT_COMMAND, [path], optional=[folder / "validation.jsonl"])
 
         for written_file, selected_rows in selections.items():
             show(f"{len(selected_rows)} rows: {paths.format_path(written_file)}")
@@ -179,7 +179,7 @@ def decontaminate(
                 {**rows[index], "overlap": leak.reason, "overlaps_with": leak.measured_name}
                 for index, leak in leaks.items()
             ]
-        write_selections(selections, "data decontaminate", [path, *map(Path, against)])
+        write_selections(selections, "data decontaminate", [path, *map(Path, against)], optional=[dropped_file])
 
         show(f"{len(rows) - len(leaks)} of {len(rows)} rows are left: {paths.format_path(clean_file)}")
         if leaks:

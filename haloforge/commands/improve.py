@@ -93,17 +93,18 @@ def improve(
             raise BadInput("a teacher's answers are trained on as references: leave out raft.references, or --teacher")
         teacher_options = _check_teacher(teacher, backend, url, price, max_cost, max_tokens)
 
-        pipeline = Pipeline(
-            local_path or pin_commit(source, ImproveFolder(folder).read_source_name()),
-            folder,
-            overrides,
-            deadline,
-            mining=mining_options,
-            teacher=teacher_options,
-            database=shown_database,
-            kinds=chosen_kinds,
-        )
-        show("", pipeline.improve())
+        with ImproveFolder(folder).hold():
+            pipeline = Pipeline(
+                local_path or pin_commit(source, ImproveFolder(folder).read_source_name()),
+                folder,
+                overrides,
+                deadline,
+                mining=mining_options,
+                teacher=teacher_options,
+                database=shown_database,
+                kinds=chosen_kinds,
+            )
+            show("", pipeline.improve())
         if local_path and not has_project:
             warn_of_new_tasks(local_path, ImproveFolder(folder), sys.argv[1:])
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
-from haloforge.core.files import format_json_line, replace_file
+from haloforge.core.files import format_json_line, hold_output, replace_file, replace_files
 from haloforge.core.ownership import remember_written, require_own_file, was_written
 from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
@@ -55,11 +55,18 @@ def write_rows(path: Path, rows: Iterable[Row], folder: Path) -> None:
         file.writelines(_format_lines(path, rows, folder))
 
 
-def write_selections(selections: Mapping[Path, Sequence[Row]], command: str, inputs: Sequence[Path]) -> None:
+def write_selections(
+    selections: Mapping[Path, Sequence[Row]], command: str, inputs: Sequence[Path], optional: Sequence[Path] = ()
+) -> None:
     """Write each selection of the rows of the first input to its file.
 
+    Args:
+        optional: files that the command writes only sometimes. An earlier one would not fit the new files: an old
+            validation.jsonl shares rows with a new train.jsonl. So it is removed, unless the user has changed it.
+
     Raises:
-        BadInput: a file would replace an input, or rows that the command did not write. No file is written then.
+        BadInput: a file would replace an input, or rows that the command did not write, or another command is writing
+            it. No file is written then.
     """
     folder = find_base_folder(inputs[0])
 
@@ -69,11 +76,19 @@ def write_selections(selections: Mapping[Path, Sequence[Row]], command: str, inp
         # Earlier releases did not record what they wrote, but writing the same rows again loses nothing.
         return file.read_bytes() == "".join(_format_lines(file, selections[file], folder)).encode()
 
-    for file in selections:
-        require_own_file(file, is_ours, inputs)
-    for file, rows in selections.items():
-        write_rows(file, rows, folder)
-        remember_written(file, command)
+    with contextlib.ExitStack() as held:
+        for file in selections:
+            held.enter_context(hold_output(file))
+            require_own_file(file, is_ours, inputs)
+
+        replace_files({file: _format_lines(file, rows, folder) for file, rows in selections.items()})
+        for file in selections:
+            remember_written(file, command)
+
+        real_inputs = {file.resolve() for file in inputs}
+        for file in set(optional) - set(selections):
+            if file.is_file() and was_written(file, command) and file.resolve() not in real_inputs:
+                file.unlink()
 
 
 def _format_lines(path: Path, rows: Iterable[Row], folder: Path) -> Iterator[str]:

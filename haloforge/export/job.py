@@ -14,6 +14,7 @@ from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import format_json
+from haloforge.core.files import hold_output
 from haloforge.export import full_model, gguf, judging, onnx
 from haloforge.export.licences import copy_licences
 from haloforge.export.modelfile import build_modelfile
@@ -91,6 +92,24 @@ def export_model(
     tools = gguf.find_tools(quantize, llama_cpp) if form == "gguf" else gguf.Tools(Path(), ())
     if form == "onnx":
         onnx.require_tools()
+
+    with hold_output(out):
+        choose_output_folder(output, source.name, form)  # another export may have filled it in the meantime
+        return _write_export(source, out, form, tools, quantize, dtype, check, baseline, deadline)
+
+
+def _write_export(
+    source: ExportSource,
+    out: Path,
+    form: str,
+    tools: gguf.Tools,
+    quantize: str | None,
+    dtype: str | None,
+    check: bool,
+    baseline: float,
+    deadline: Deadline | None,
+) -> tuple[Path, str]:
+    """Do the work of `export_model`, whose arguments have been checked."""
     source.start.fetch_weights()
     _warn_of_stop_strings(source)
     if form == "gguf":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
 from enum import StrEnum
 from pathlib import Path
 from typing import Any
@@ -16,7 +17,7 @@ from haloforge.benchmark.steps import STEPS_FILE
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import format_json
-from haloforge.core.files import stop_on_write_error, write_text
+from haloforge.core.files import hold_output, stop_on_write_error, write_text
 from haloforge.core.ownership import is_json_with, remember_written
 from haloforge.core.sealing import seal_secrets
 from haloforge.core.strict_yaml import format_yaml
@@ -92,6 +93,16 @@ class ImproveFolder:
     def list_cycles(self) -> list[Path]:
         return list_cycle_models(self.run)
 
+    def hold(self) -> AbstractContextManager[None]:
+        """Keep other commands out of the folder. Raises BadInput if one is in it, or it holds something else."""
+        self._require_own()
+        return hold_output(self.path / REQUEST_FILE)
+
+    def _require_own(self) -> None:
+        entries = [entry for entry in self.path.glob("*") if entry.name != f".{REQUEST_FILE}.lock"]
+        if not self._is_ours() and (self.path.is_file() or entries):
+            raise BadInput(f"{self.path} is not empty: choose another --output")
+
     def load_settings(self, request: Mapping[str, Any]) -> RaftConfig | None:
         """Return the stored settings, or None if nothing has been sampled yet and the folder may start over.
 
@@ -99,8 +110,7 @@ class ImproveFolder:
             BadInput: the folder holds something else, or was created by a different request.
         """
         file = self.path / REQUEST_FILE
-        if not self._is_ours() and (self.path.is_file() or any(self.path.glob("*"))):
-            raise BadInput(f"{self.path} is not empty: choose another --output")
+        self._require_own()
         has_samples = any(self.run.glob("cycle_*")) or any(self.path.glob("*.samples/*.jsonl"))
         if not has_samples:
             return None

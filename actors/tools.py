@@ -22,6 +22,8 @@ from haloforge.actors.planning import ClusterPlan
 from haloforge.actors.task_data import send_database
 from haloforge.actors.verifier import NICENESS
 from haloforge.core.records import Task, ToolCall
+from haloforge.judge.provenance.data_files import Access
+from haloforge.judge.provenance.watching import Relay, announce
 from haloforge.judge.tools.definitions import ToolSettings
 from haloforge.judge.tools.results import ToolResult
 from haloforge.judge.tools.runner import Session, ToolRunner
@@ -38,6 +40,7 @@ class ToolActor:
         self._settings = settings
         self._code = code
         self._sessions: dict[int, tuple[Session, asyncio.Lock]] = {}
+        self._relay = Relay()
 
     @cached_property
     def _runner(self) -> ToolRunner:
@@ -45,15 +48,17 @@ class ToolActor:
         install_code(self._code)
         return ToolRunner(self._settings)
 
-    async def reset(self, number: int, task: Task) -> EnvironmentReport:
+    async def reset(self, number: int, task: Task) -> tuple[Any, list[Access]]:
         self._sessions[number] = (self._runner.open(task), asyncio.Lock())
-        report: EnvironmentReport = await self.ask(number, "reset")
-        return report
+        return await self.ask(number, "reset")
 
-    async def ask(self, number: int, method: str, *arguments: Any) -> Any:
+    async def ask(self, number: int, method: str, *arguments: Any) -> tuple[Any, list[Access]]:
+        """Return the session's reply, and the files that the user's code has opened."""
         session, lock = self._sessions[number]
         async with lock:
-            return await getattr(session, method)(*arguments)
+            reply = await getattr(session, method)(*arguments)
+        # Nobody receives the reply to `aclose`.
+        return reply, [] if method == "aclose" else self._relay.take()
 
     async def release(self, number: int) -> None:
         """The driver may have given up on a call that is still running, so this waits for it."""
@@ -119,7 +124,9 @@ class _RemoteSession:
         self._actor.release.options(name="release tools").remote(self._number)
 
     async def _await(self, call: Any) -> Any:
-        return await await_result(call, "the tools' actor", CALL_TIMEOUT_S)
+        reply, accesses = await await_result(call, "the tools' actor", CALL_TIMEOUT_S)
+        announce(accesses)
+        return reply
 
 
 @asynccontextmanager

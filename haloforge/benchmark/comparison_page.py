@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from haloforge.benchmark.comparing import describe_form
-from haloforge.benchmark.definition import find_samples_folder
 from haloforge.benchmark.ranking import Ranking, Results
 from haloforge.benchmark.results import (
     format_cost,
@@ -21,11 +20,13 @@ from haloforge.benchmark.results import (
     list_kinds,
     word_success,
 )
+from haloforge.benchmark.samples_folder import find_samples_folder
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, write_text
 from haloforge.core.ownership import has_mark, require_own_file
 from haloforge.core.secrecy import hide_secrets
 from haloforge.page.document import STATIC
+from haloforge.page.samples import list_turns
 from haloforge.run.reports.tables import format_share
 
 SHOWN_TASKS = 200
@@ -231,7 +232,10 @@ def _render_answers(rows: Mapping[str, Mapping[str, Any]]) -> str:
 
 
 def _render_answer(name: str, row: Mapping[str, Any]) -> str:
-    completion = escape(row["completion"][:SHOWN_CHARACTERS])
+    text = row["completion"]
+    if "episode" in row:
+        text = "\n\n".join(f"{title}:\n{content}" for title, content in list_turns(row["episode"]))
+    completion = escape(text[:SHOWN_CHARACTERS])
     colour = "good" if row["success"] else "bad"
     verdict = escape(f"{row['status']}: {row['details']}")
     return f'<div><h4>{escape(name)}</h4><pre>{completion}</pre><p class="{colour}">{verdict}</p></div>'

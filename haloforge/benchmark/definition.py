@@ -12,7 +12,6 @@ from typing import Any
 from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import Question
 from haloforge.benchmark.samples_folder import SamplesFolder
-from haloforge.benchmark.samples_folder import find_samples_folder as find_samples_folder
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.ownership import is_json_with, require_own_file

@@ -14,6 +14,7 @@ from haloforge.benchmark.figures import TaskOutcome, summarise_outcomes
 from haloforge.benchmark.forms import QUESTION_BUILDERS
 from haloforge.benchmark.results import Result, get_groups, get_problems, list_kinds, list_server_notes
 from haloforge.core.paths import format_path
+from haloforge.run.reports.tables import describe_calls
 
 Results = Mapping[str, Result]
 
@@ -45,7 +46,12 @@ class Ranking:
         return rows
 
     def list_notes(self) -> list[str]:
-        return [f"{name}: {note}" for name, result in self.results.items() for note in list_server_notes(result)]
+        notes = []
+        for name, result in self.results.items():
+            notes += [f"{name}: {note}" for note in list_server_notes(result)]
+            if result.get("episodes"):
+                notes.append(f"{name}: {describe_calls(result['episodes'])}")
+        return notes
 
 
 def rank_results(results: Results, files: Mapping[str, Path]) -> Ranking:

@@ -25,12 +25,12 @@ from haloforge.model.prompt_format import inherit_prompt_format, read_prompt_for
 from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
 from haloforge.run.folders.sft import STATISTICS
-from haloforge.run.folders.statistics import Checkpoint, get_split
+from haloforge.run.folders.statistics import Checkpoint, get_provenance, get_split
+from haloforge.run.provenance import find_changed_scoring
 from haloforge.run.reports.status import read_status
 from haloforge.run.rollout import metrics
 from haloforge.run.rollout.abstention import read_floor, settle_abstentions
 from haloforge.run.rollout.rows import RolloutRows
-from haloforge.run.verifier_settings import digest_own_reward, has_reward_changed
 from haloforge.stats.interval import estimate_mean
 from haloforge.stats.outcomes import Outcome
 
@@ -132,7 +132,7 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
     try:
         with chdir(launch_folder if launch_folder.is_dir() else "."):
             _, own_tasks, named_sets = read_all_tasks(config, identity)
-            has_new_reward = has_reward_changed(identity, digest_own_reward(config))
+            changes = find_changed_scoring(config, get_provenance(run.statistics))
     except BadInput as e:
         raise BadInput(f"{e}. The run's tasks measure the export: name others with --prompts, or add --no-check") from e
     split = get_split(run.statistics)
@@ -143,8 +143,8 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
     set_name = next(iter(held_out))
     tasks = keep_stored_prompts(_take_first(held_out[set_name], max_tasks), identity)
     groups = split["groups"].get(set_name, {})
-    if has_new_reward:
-        log.warning("the export is not compared with the run's scores, because the reward has changed since the run")
+    if changes:
+        log.warning("the export is not compared with the run's scores, because %s since the run", changes.describe())
         return replace(source, tasks=tasks, groups=groups)
 
     # Keep only the tasks that the selected checkpoint answered, so that both rates cover the same tasks.

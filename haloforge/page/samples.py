@@ -77,11 +77,11 @@ def select_texts(verdict: dict[str, Any]) -> dict[str, Any]:
     completion = verdict["completion"]
     fields = {name: verdict.get(name) for name in ("status", "reward", "details", "error", "trust")}
     if "episode" in verdict:
-        fields["turns"] = _list_turns(verdict["episode"])
+        fields["turns"] = list_turns(verdict["episode"])
     return {**fields, "program": program, "whole": None if completion.strip() == program.strip() else completion}
 
 
-def _list_turns(episode: dict[str, Any]) -> list[tuple[str, str]]:
+def list_turns(episode: dict[str, Any]) -> list[tuple[str, str]]:
     """Return the title and the text of each step of an episode."""
     turns = [("The environment adds to the prompt", episode["observation"])] if episode["observation"] else []
     for message in episode["messages"]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import cache, partial
 from typing import Any
 
@@ -12,7 +12,6 @@ from haloforge.core.records import Sample, TrlCompletion
 from haloforge.judge.verdicts import Fingerprints
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verifiers.custom import names_users_own
-from haloforge.judge.verifiers.reward_digest import digest_reward, read_named_digest
 from haloforge.model.rendering import load_tokenizer
 from haloforge.model.trl_form import decode_as_trl
 
@@ -39,20 +38,6 @@ def build_verifier_arguments(config: RaftConfig) -> dict[str, Any]:
             raise BadInput(f"verifier.stages and verifier.weights need type: chain, but verifier.type is {block.type}")
         return {**arguments, **block.args}
     return {**arguments, "stages": block.stages, "weights": block.weights, **block.args}
-
-
-def digest_own_reward(config: RaftConfig) -> str | None:
-    """Hash the code of the user's own reward or verifier. None: the verifier is built in."""
-    return digest_reward(config.verifier.type, build_verifier_arguments(config))
-
-
-def has_reward_changed(stored_identity: Mapping[str, Any], digest: str | None) -> bool:
-    """Whether stored scores are known to come from other reward code. Earlier releases stored no digest."""
-    return read_stored_digest(stored_identity) not in (None, digest)
-
-
-def read_stored_digest(identity: Mapping[str, Any]) -> str | None:
-    return identity.get("reward_digest") or read_named_digest(identity.get("verifier", {}).get("type", ""))
 
 
 def load_trl_decoder(config: RaftConfig, model_dir: str) -> Callable[[Sample], TrlCompletion]:

@@ -38,8 +38,8 @@ def test_an_edited_reward_is_announced_and_tried_before_anything_starts(tmp_path
     config, prepared, _ = raft._check_inputs(resolve("len(text)"), fresh=False)
     folder = RunFolder(tmp_path / "run")
     folder.statistics["run"]["identity"] = prepared.identity(config)
-    if "earlier" in given_as:
-        del folder.statistics["run"]["identity"]["reward_digest"]
+    if "earlier" not in given_as:
+        folder.statistics["run"]["provenance"] = prepared.describe(config).to_json()
     with folder.hold(fresh=False):
         folder.save()
 
@@ -50,7 +50,8 @@ def test_an_edited_reward_is_announced_and_tried_before_anything_starts(tmp_path
         with pytest.raises(BadInput, match="ZeroDivisionError"):
             raft.dry_run(resolve("1 / 0"))
     raft.dry_run(resolve("-2 * len(text)"))
-    assert "the reward has changed" in caplog.text
+    changed = "the reward and haloforge's judge have" if "earlier" in given_as else "the reward has"
+    assert f"{changed} changed" in caplog.text
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,6 @@ import errno
 import logging
 import os
 import tempfile
-import time
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -29,7 +28,7 @@ from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import format_json
 from haloforge.core.launch import suggest_upload
-from haloforge.core.ownership import refuse_foreign
+from haloforge.core.ownership import choose_backup_path, refuse_foreign
 from haloforge.core.sealing import seal_secrets
 from haloforge.core.strict_yaml import format_yaml
 from haloforge.run.folders.layouts import LOCK_FILE, Layout, find_owner
@@ -280,14 +279,6 @@ def _list_earlier_run(folder: Path) -> list[Path]:
     """List the entries that --fresh moves."""
     owner = find_owner(folder)
     return owner.list_entries(folder) if owner else []
-
-
-def choose_backup_path(folder: Path) -> Path:
-    while True:
-        backup = folder.with_name(f"{folder.name}.before-{time.strftime('%Y%m%d-%H%M%S')}")
-        if not backup.exists():
-            return backup
-        time.sleep(0.2)  # the name is free again in the next second
 
 
 def resolve_config(

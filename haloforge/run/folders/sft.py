@@ -19,9 +19,10 @@ from haloforge import config as schema
 from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, format_json_line, stop_on_write_error
+from haloforge.core.ownership import choose_backup_path
 from haloforge.data.history import TaskHistory
 from haloforge.run.folders import layouts
-from haloforge.run.folders.output import LOGS_FOLDER, METRICS_FILE, METRICS_KEYS, OutputFolder, choose_backup_path
+from haloforge.run.folders.output import LOGS_FOLDER, METRICS_FILE, METRICS_KEYS, OutputFolder
 from haloforge.run.folders.tensorboard_log import TensorBoardLog, remove_event_files
 from haloforge.trainer import checkpoints
 from haloforge.trainer.sft import FINAL_MODEL, SftReport

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Mapping
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -24,6 +24,7 @@ from haloforge.jobs.onward import list_set_keys, suggest_going_on, warn_of_newer
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
 from haloforge.judge.provenance import Changes
 from haloforge.progress.listeners import LOG_FILE, log_to_file
+from haloforge.progress.start_limit import CHECKING, LOADING, limit_start
 from haloforge.progress.terminal import render, show
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders import output as output_folder
@@ -87,17 +88,22 @@ def run_job(
     from haloforge.run.loop.stopping import is_finished
 
     sheet = TimeSheet()
-    config, prepared, folder = _check_inputs(resolved, fresh, deadline)
+    with limit_start(deadline, CHECKING):
+        config, prepared, folder = _check_inputs(resolved, fresh, deadline)
+        prepared.start.fetch_weights()
 
     async def attempt(watch: RunWatch) -> None:
-        async with set_up_run(config, prepared, folder, sheet, quiet, deadline, pinned, watch) as run:
+        async with AsyncExitStack() as stack:
+            setup = set_up_run(config, prepared, folder, sheet, quiet, deadline, pinned, watch)
+            with limit_start(deadline, LOADING):
+                run = await stack.enter_async_context(setup)
+
             if forecast_s is None:
                 await run_raft(run)
             else:
                 with sheet.spend("evaluate"):
                     show(*(await forecast(run, forecast_s)).lines())
 
-    prepared.start.fetch_weights()
     with (
         folder.hold(fresh),
         stop_on_disk_error(folder.path),
@@ -135,7 +141,8 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False, deadline:
     """Check everything but the cluster, and print the inputs, the settings that are not defaults, and a prompt."""
     from haloforge.run.loop.remeasuring import describe_remeasuring
 
-    config, prepared, folder = _check_inputs(resolved, fresh, deadline)
+    with limit_start(deadline, CHECKING):
+        config, prepared, folder = _check_inputs(resolved, fresh, deadline)
     folder.require_place()
     with suggest_going_on(resolved, folder, deadline):
         can_compare = not fresh and prepared.start.has_weights

@@ -28,6 +28,7 @@ from haloforge.run.folders.statistics import (
 )
 from haloforge.run.reports.report import describe_references, describe_reward_changes, describe_start
 from haloforge.run.reports.tables import note_unscored
+from haloforge.run.reports.wording import word_validation
 
 
 def summarise_run(statistics: Statistics, config: dict[str, Any], samples: SampleIndex) -> dict[str, Any]:
@@ -139,7 +140,8 @@ def _describe_validation(statistics: Statistics) -> str:
     earlier = f"before{note_unscored(start.get('unscored'))}"
     if has_reward_function(statistics):
         return f"The mean reward in validation is {after:.3f} {moment}, {before:.3f} {earlier}."
-    return f"Of the validation tasks, {after:.0%} are solved {moment}, {before:.0%} {earlier}."
+    predicate = word_validation(statistics).predicate
+    return f"Of the validation tasks, {after:.0%} {predicate} {moment}, {before:.0%} {earlier}."
 
 
 def _list_facts(statistics: Statistics, config: dict[str, Any]) -> Iterator[str]:
@@ -180,4 +182,4 @@ def _list_notes(statistics: Statistics) -> Iterator[str]:
         yield f"{change.capitalize()}."
 
     if list_criteria(statistics) - {"passed", REWARD}:
-        yield "A task without tests counts as solved when its program compiles."
+        yield "For tasks without tests, the figures only say how many programs compile."

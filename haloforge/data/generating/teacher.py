@@ -11,7 +11,7 @@ import logging
 import re
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 
 from haloforge.core import records as r
@@ -30,6 +30,7 @@ from haloforge.judge.tasks.prompts import EVALUATION_KEY, name_function
 from haloforge.model.server.workers import run_workers
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
+from haloforge.progress.start_limit import LOADING, limit_start
 
 log = logging.getLogger("haloforge")
 
@@ -119,7 +120,10 @@ class Teacher:
                 stage.done += 1
 
         with closing(self._rows), closing(self._rejected):
-            async with show_progress(quiet) as listeners, self._backend:
+            async with show_progress(quiet) as listeners, AsyncExitStack() as stack:
+                with limit_start(self._budget.deadline, LOADING):
+                    await stack.enter_async_context(self._backend)
+
                 stage = Stage(
                     "answer",
                     unit="answers",

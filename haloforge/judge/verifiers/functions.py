@@ -59,11 +59,10 @@ class RewardVerifier(_PlainFunctions):
 
     functions: Sequence[RewardFunction]
 
-    def __init__(self, chat: bool | None = None, trl_form: bool | None = None, **arguments: Any) -> None:
+    def __init__(self, chat: bool | None = None, **arguments: Any) -> None:
         """
         Args:
             chat: whether TRL's functions get lists of messages, or else texts. None: as the row's prompt is.
-            trl_form: the caller gives each answer a `trl_completion`, because only the caller has the tokenizer.
             arguments: those of every verifier. Any others are keywords for the functions.
         """
         common = list_parameters(Verifier)

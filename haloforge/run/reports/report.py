@@ -31,6 +31,7 @@ from haloforge.run.reports.tables import (
     note_unscored,
 )
 from haloforge.run.reports.tables import markdown as markdown  # released docs import it from here
+from haloforge.run.reports.wording import SOLVED, word_tests, word_training
 
 STATUS_TITLES = {"drawn": "generated"}
 """Display titles for the fields of an actor's status, where they differ from the JSON key."""
@@ -71,8 +72,12 @@ def list_notes(statistics: Statistics) -> list[str]:
     if has_reward_function(statistics):
         lines.append("figures are mean rewards; kept: samples that were trained on")
     elif len(statistics["cycles"]) > 1:
-        lines.append("always/some/never: prompts that all, some or none of their samples solve")
-        lines.append("kept: samples that were trained on; distinct: different correct programs among a cycle's samples")
+        words = word_training(statistics)
+        programs = "correct programs" if words == SOLVED else f"programs that {words.label}"
+        lines.append(f"always/some/never: prompts that all, some or none of their samples {words.verb}")
+        lines.append(f"kept: samples that were trained on; distinct: different {programs} among a cycle's samples")
+    if word_tests(statistics) != SOLVED:
+        lines.append(f"held-out figures are the shares of tasks that {word_tests(statistics).predicate}")
 
     for entry in statistics["cycles"]:
         missing = entry.get("eval_unfinished")

@@ -1,0 +1,84 @@
+"""Which changes of its tasks a stored run goes on with, and what it then measures again."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from haloforge.core.errors import BadInput
+from haloforge.jobs import raft
+from haloforge.jobs.raft_setup import _record_identity
+from haloforge.judge.provenance import Changes
+from haloforge.run.folders.task_excerpts import write_excerpts
+from haloforge.run.loop.remeasuring import keep_provenance
+from tests.support.tiny_models import build_model
+
+WORDS = ["apples", "bridges", "clouds", "dunes", "eagles", "ferns", "glaciers", "harbours"]
+
+
+@pytest.fixture(scope="module")
+def base(tmp_path_factory):
+    return build_model(tmp_path_factory.mktemp("base"))
+
+
+@pytest.fixture(autouse=True)
+def place(tmp_path, monkeypatch, home, base):
+    monkeypatch.chdir(tmp_path)
+    Path("base").symlink_to(base)
+
+
+def begin(training=WORDS[:6], held_out=WORDS[6:], answer="1", has_ids=True, is_released=False):
+    """Do what a command does before it samples. Return what has changed, and the ids of the training tasks."""
+    for file, words in (("tasks.jsonl", training), ("test.jsonl", held_out)):
+        rows = [{"prompt": f"{word}?", "answer": answer} for word in words]
+        if has_ids:
+            rows = [row | {"id": f"{file}{number}"} for number, row in enumerate(rows)]
+        Path(file).write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+    values = {"model.name": "base", "prompts": "tasks.jsonl", "evaluation.prompts": "test.jsonl", "output_dir": "run"}
+    config, prepared, folder = raft._check_inputs(raft.resolve_config(None, values), fresh=False)
+    with folder.hold(fresh=False):
+        changes = raft._compare_with_stored_run(folder, config, prepared)
+        _record_identity(folder, prepared.identity(config), config, prepared, {})
+        if not is_released:
+            with keep_provenance(folder, prepared.describe(config), Changes()):
+                pass
+        write_excerpts(folder.path, prepared.training, prepared.held_out)
+    return list(changes.details), list(prepared.training)
+
+
+@pytest.mark.few(1)
+@pytest.mark.parametrize("has_ids", [False, True])
+def test_corrected_tests_are_scored_again_and_the_tasks_keep_their_ids(has_ids):
+    _, ids = begin(has_ids=has_ids)
+    assert begin(answer="2", has_ids=has_ids) == (["tasks"], ids)
+    assert begin(answer="2", has_ids=has_ids) == ([], ids)
+
+
+def test_a_reworded_prompt_is_answered_again():
+    begin()
+    assert begin(held_out=["icebergs", "harbours"])[0] == ["prompts", "tasks"]
+
+
+def test_a_run_of_an_earlier_release_is_scored_again_once():
+    begin(is_released=True)
+    assert begin()[0] == ["judge"]
+    assert begin()[0] == []
+
+
+@pytest.mark.few(1)
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"training": [*WORDS[:6], "icebergs"]},
+        {"training": [f"other {word[::-1]}" for word in WORDS[:6]]},
+        {"training": [*WORDS[:5], "icebergs"], "held_out": ["ferns", "harbours"]},
+    ],
+    ids=["added", "another file", "a trained task is held out"],
+)
+def test_other_tasks_are_another_run(change):
+    begin()
+    with pytest.raises(BadInput, match="cannot be resumed"):
+        begin(**change)

@@ -18,7 +18,7 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from types import CodeType, FunctionType, MethodType, ModuleType
-from typing import Any
+from typing import Any, get_type_hints
 
 from haloforge.core.errors import BadInput
 from haloforge.judge.verifiers.base import Verifier
@@ -56,7 +56,21 @@ def format_verifier_module(verifier: Any) -> str:
 
 def format_object_module(value: Any, argument: str) -> str:
     """Return the source of a module in which OBJECT_NAME is this value of a Python argument."""
+    _resolve_hints(value)
     return _OBJECT_MODULE.format(name=OBJECT_NAME, pickled=_pickle(value, "tool", f"of `{argument}`"))
+
+
+def _resolve_hints(value: Any) -> None:
+    """Evaluate tools' type hints that are texts, because a pickle lacks the names that only they use."""
+    if isinstance(value, list | tuple | dict):
+        for member in value.values() if isinstance(value, dict) else value:
+            _resolve_hints(member)
+    elif inspect.isclass(value):
+        _resolve_hints([function for _, function in inspect.getmembers(value, inspect.isfunction)])
+    elif isinstance(value, FunctionType | MethodType):
+        function = inspect.unwrap(getattr(value, "__func__", value))
+        with suppress(NameError, TypeError, AttributeError):  # describing the tool says what is wrong
+            function.__annotations__.update(get_type_hints(function, include_extras=True))
 
 
 def _pickle(value: Any, kind: str, name: str) -> str:

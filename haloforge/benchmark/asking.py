@@ -10,13 +10,13 @@ from __future__ import annotations
 import base64
 import json
 import mimetypes
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 from haloforge.config import RaftConfig
 from haloforge.core.gaps import Gap
-from haloforge.core.records import SampleRequest, Task, Turn
+from haloforge.core.records import SampleRequest, Task
 from haloforge.judge.answers.extract import remove_thoughts
 from haloforge.judge.tasks.image_files import read_image
 from haloforge.judge.tasks.messages import format_server_messages
@@ -69,12 +69,12 @@ class Asker:
     def choose_chat_limit(self, request: SampleRequest) -> int:
         return CHAT_TOKENS if self.uses_chat_limit else request.max_new_tokens
 
-    async def continue_chat(self, request: SampleRequest, turns: Sequence[Turn], limit: int) -> Reply:
-        """Return the model's message after the request's prompt and `turns`, in at most `limit` tokens."""
+    async def continue_chat(self, request: SampleRequest, later: Sequence[Mapping[str, Any]], limit: int) -> Reply:
+        """Return the model's message after the request's prompt and the `later` messages, in at most `limit` tokens."""
         generation = self.config.generation
         task = request.task
         prompt = build_conversation(task.text, generation.system_prompt, task.before, task.tool_use)
-        messages = format_server_messages([*prompt, *turns])
+        messages = format_server_messages(prompt)
         if task.images:
             question = messages[len(prompt) - len(task.tool_use.turns) - 1]
             question["content"] = [*_encode_images(task), {"type": "text", "text": task.text}]
@@ -84,7 +84,7 @@ class Asker:
             sampling["chat_template_kwargs"] = variables
         if task.tool_use.schemas:
             sampling["tools"] = [_format_tool(schema) for schema in task.tool_use.schemas]
-        reply = await self.client.chat(messages, max_tokens=limit, **sampling)
+        reply = await self.client.chat([*messages, *later], max_tokens=limit, **sampling)
 
         # A truncated reply may be untagged reasoning, whose code drafts must not count as the answer.
         if reply.error == CUT_OFF and self.uses_chat_limit:

@@ -1,16 +1,24 @@
-"""Episodes with a model behind a server. They are messages: the server renders them, and parses the calls."""
+"""Episodes with a model behind a server. They are messages: the server renders them, and parses the calls.
+
+A server gets its own messages back. Some refuse a call without the thought or signature that came with it.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from typing import Any
 
 from haloforge.benchmark.asking import Asker
-from haloforge.core.records import SampleRequest, Turn
+from haloforge.core.long_numbers import from_json
+from haloforge.core.records import SampleRequest, ToolCall, Turn
+from haloforge.judge.tasks.messages import add_thought, format_messages, make_call_id
 from haloforge.judge.tools.runner import Tools
 from haloforge.model.server.replies import CUT_OFF, EMPTY, TOO_LONG, Reply
-from haloforge.run.rollout.episodes import ModelTurn, Played, play_episode, read_attempt
+from haloforge.model.tool_text import split_thought
+from haloforge.run.rollout.episodes import ModelTurn, Played, find_attempts_in_text, play_episode, read_attempt
 
 _CONTROL_TOKEN_START = re.compile(r"<(?=[|｜]|/?tool_|/?s>|(?:start|end)_of_turn>|\w+\|>)|\[(?=/?(?:INST\]|TOOL_))")
 """Matches where the control tokens of common models begin. The server's own tokenizer is not known."""
@@ -39,7 +47,7 @@ class _ServedPlayer:
         self.replies: list[Reply] = []
         self._asker = asker
         self._request = request
-        self._turns: list[Turn] = []
+        self._messages: list[dict[str, Any]] = []
         self._tokens_left = asker.choose_chat_limit(request)
 
     def begin(self, observation: str) -> None:
@@ -47,22 +55,51 @@ class _ServedPlayer:
         self._request = replace(self._request, task=replace(task, text=task.text + observation))
 
     async def take_turn(self) -> ModelTurn:
-        reply = await self._asker.continue_chat(self._request, self._turns, self._tokens_left)
-        if reply.error == TOO_LONG and self._turns:  # the task did fit, so the model's calls have filled the context
+        reply = await self._asker.continue_chat(self._request, self._messages, self._tokens_left)
+        if reply.error == TOO_LONG and self._messages:  # the task did fit, so the model's calls have filled the context
             reply = replace(reply, error=CUT_OFF)
         self.replies.append(reply)
         self._tokens_left -= reply.tokens_out
         if reply.error not in (None, EMPTY):
             return ModelTurn(Turn("assistant", reply.text), "length" if reply.error == CUT_OFF else "stop")
 
-        # A malformed call goes back as a well-formed one, because servers refuse a conversation with broken JSON.
         attempts = [read_attempt(written) for written in reply.calls]
-        message = Turn("assistant", reply.text, tuple(attempt.call for attempt in attempts))
-        self._turns.append(message)
-        return ModelTurn(message, "stop", attempts)
+        attempts = attempts or find_attempts_in_text(reply.text, self._request.task)
+        calls = tuple(attempt.call for attempt in attempts)
+        message = {"role": "assistant", "content": None, **reply.message}
+
+        text = reply.text
+        if attempts and not reply.calls and not any(attempt.problem for attempt in attempts):
+            text = add_thought("", split_thought(text)[0])  # the rest has become the calls
+            message["content"] = text
+
+        written_calls = reply.calls or [{}] * len(calls)
+        message["tool_calls"] = [
+            _repair_call(written, call, make_call_id(len(self._messages), index))
+            for index, (written, call) in enumerate(zip(written_calls, calls, strict=True))
+        ]
+        self._messages.append(message)
+        return ModelTurn(Turn("assistant", text, calls), "stop", attempts)
 
     def add_results(self, results: Sequence[Turn]) -> bool:
-        for result in results:
+        for result, call in zip(results, self._messages[-1]["tool_calls"], strict=True):
             # A zero-width space keeps the server from reading a control token, which would forge a turn.
-            self._turns.append(replace(result, text=_CONTROL_TOKEN_START.sub("\\g<0>\u200b", result.text)))
+            text = _CONTROL_TOKEN_START.sub("\\g<0>\u200b", result.text)
+            self._messages += format_messages([replace(result, text=text, call_id=call["id"])])
         return self._tokens_left > 0
+
+
+def _repair_call(written: Any, call: ToolCall, spare_id: str) -> dict[str, Any]:
+    """Return a call as the server wrote it, but well-formed, because servers refuse a conversation with broken JSON.
+
+    Args:
+        call: what was read of it.
+    """
+    repaired = {"type": "function", **written} if isinstance(written, Mapping) else {"type": "function"}
+    repaired["id"] = repaired.get("id") or spare_id
+
+    with suppress(LookupError, TypeError, ValueError, RecursionError):
+        function = repaired["function"]
+        if function["name"] == call.name and isinstance(from_json(function["arguments"]), dict):
+            return repaired
+    return repaired | {"function": {"name": call.name, "arguments": call.arguments}}

@@ -33,7 +33,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.gaps import find_gap
 from haloforge.core.records import NO_TOOL_USE, Form, Task, ToolCall, ToolUse, Turn
-from haloforge.judge.tasks.messages import format_messages
+from haloforge.judge.tasks.messages import add_call_ids, format_messages, format_server_messages
 from haloforge.model.infill import find_infill_format, find_infill_tokens, list_middle_ends
 from haloforge.model.metadata import read_config, read_json_object
 from haloforge.model.plain_format import PLAIN_STOP, PLAIN_TEMPLATE, PLAIN_TURNS, is_plain
@@ -51,6 +51,8 @@ _LONE_CHARACTER = "\U0010fffd"
 """A private-use character, which no token merges with the text after it."""
 _OPEN_THOUGHT = re.compile(r"<think>\s*\Z")
 """Matches a prompt that ends with an open `<think>`."""
+_EMPTY_THOUGHT = re.compile(r"(?:<think>\s*</think>|<\|channel>thought\s*<channel\|>)\s*\Z")
+"""Matches a prompt that turns thinking off by ending with an empty thought."""
 _THOUGHT = re.compile(r"\s*(?:<think>(.*?)|(.*?)^)</think>\s*", re.S | re.M)
 """Matches the thought at the start of an answer. Its `<think>` is absent if the prompt ended with that tag."""
 _CHANNELS = {
@@ -70,6 +72,8 @@ _TAKES_PARTS = re.compile(r"\bin \w+(?:\.content|\[['\"]content['\"]\])")
 """Matches a template that iterates over a message's parts: images and texts."""
 _TAKES_TEXT = re.compile(r"\bis (?:not )?string\b")
 """Matches a template that accepts a plain string as well as a list of parts."""
+_JOINS_ARGUMENTS = re.compile(r"\+\s*[\w.\[\]'\"]+arguments(?:['\"]\])?\s*\+")
+"""Matches a template that adds a call's arguments to a text as they are, as DeepSeek's do."""
 
 _templates_with_tools: set[str] = set()
 """The chat templates that are known to write calls and results."""
@@ -258,7 +262,8 @@ def build_conversation(
 
 def find_opened_thought(tokenizer: PreTrainedTokenizerBase, prompt: Sequence[int]) -> str:
     """Return the `<think>` that ends the prompt, as in DeepSeek-R1's template, or "" if there is none."""
-    match = _OPEN_THOUGHT.search(str(tokenizer.decode(list(prompt[-16:]), clean_up_tokenization_spaces=False)))
+    ending = str(tokenizer.decode(list(prompt[-16:]), clean_up_tokenization_spaces=False))
+    match = _OPEN_THOUGHT.search(normalise_thought_marks(ending))
     return match[0] if match else ""
 
 
@@ -407,11 +412,11 @@ def _cut_prompt(prompt: str, conversation: str, answer: str) -> str:
         if reply.startswith("<think>"):  # the template opens the thought too, but with other whitespace
             reply = reply.removeprefix("<think>").lstrip()
         else:  # the template drops past thoughts, but this one must be learnt
-            reply = f"{thought}\n</think>\n\n{reply.lstrip()}"
+            reply = f"{thought}\n</think>\n\n{reply.removeprefix('</think>').lstrip()}"
     elif not thought_match:
         # The prompt may end in an empty thought that past answers lack, as in Gemma 4.
-        before_answer = conversation.rpartition(answer.strip() or "\0")[0]
-        if before_answer and prompt.startswith(before_answer):
+        before_answer = conversation.rpartition(answer.strip())[0] if answer.strip() else _EMPTY_THOUGHT.sub("", prompt)
+        if before_answer and prompt.startswith(before_answer) and conversation.startswith(before_answer):
             reply = conversation[len(before_answer) :]
 
     if reply is None or thought not in reply:
@@ -521,7 +526,7 @@ def require_tool_turns(tokenizer: PreTrainedTokenizerBase) -> None:
     subject = f"the chat template of {tokenizer.name_or_path}"
     try:
         text = _apply_template(tokenizer, [Turn("user", "x"), PROBE_CALL, PROBE_RESULT])
-    except (BadInput, TypeError) as e:  # TypeError: it adds the arguments to a text
+    except (BadInput, TypeError) as e:
         raise BadInput(f"{subject} refuses tool calls or their results ({e.__cause__ or e}); {remedy}") from e
 
     marks = {"tool calls": "value_7c1f", "the results of tools": PROBE_RESULT.text}
@@ -564,8 +569,8 @@ def _apply_template(
 ) -> str:
     from jinja2 import TemplateError
 
-    messages: list[dict[str, Any]] = list(format_messages(turns))
-    wants_thoughts, wants_parts = _examine_template(str(tokenizer.get_chat_template()))
+    wants_thoughts, wants_parts, wants_json_text = _examine_template(str(tokenizer.get_chat_template()))
+    messages = format_server_messages(turns) if wants_json_text else format_messages(add_call_ids(turns))
     if wants_thoughts:
         messages = [_add_thought_keys(message) if message["role"] == "assistant" else message for message in messages]
     if images or wants_parts:
@@ -589,11 +594,12 @@ def _apply_template(
 
 
 @lru_cache(8)
-def _examine_template(template: str) -> tuple[bool, bool]:
-    """Return whether the template wants thoughts in separate fields, and whether it wants messages in parts."""
+def _examine_template(template: str) -> tuple[bool, bool, bool]:
+    """Return whether the template wants thoughts in separate fields, messages in parts, and arguments as a text."""
     wants_thoughts = bool(_TAKES_THOUGHTS.search(template) and not _FINDS_THOUGHTS.search(template))
     wants_parts = bool(_TAKES_PARTS.search(template) and not _TAKES_TEXT.search(template))
-    return wants_thoughts, wants_parts
+    wants_json_text = bool(_JOINS_ARGUMENTS.search(template) and not _TAKES_TEXT.search(template))
+    return wants_thoughts, wants_parts, wants_json_text
 
 
 def _add_thought_keys(message: dict[str, Any]) -> dict[str, Any]:

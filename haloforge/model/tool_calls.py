@@ -1,32 +1,53 @@
-"""Reads the tool calls in a model's turn, with transformers' parser and the model's response template."""
+"""Reads the tool calls in a model's turn with vLLM's parsers, so that it is trained under the rules of its server.
+
+vLLM leaves the choice of the parser to its user. Here it is the first that reads back what the chat template writes.
+"""
 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from haloforge.config import ModelBlock
 from haloforge.core.errors import BadInput
-from haloforge.judge.tasks.messages import format_messages
-from haloforge.model import rendering
+from haloforge.core.long_numbers import from_json
+from haloforge.core.records import ToolCall, ToolUse
+from haloforge.model import rendering, vllm_internals
+from haloforge.model.tool_text import has_call_markup, split_thought
 
-TAGGED_JSON = {
-    "defaults": {"role": "assistant"},
-    "start_anchor": "<a text that no prompt has>",
-    "fields": {
-        "tool_calls": {
-            "open": "<tool_call>",
-            "close": "</tool_call>",
-            "repeats": True,
-            "content": "json",
-            "transform": {"type": "function", "function": "{content}"},
-        },
-        "content": {"content": "text"},
-    },
+
+class Parsers(NamedTuple):
+    """The options `--tool-call-parser` and `--reasoning-parser` of `vllm serve`."""
+
+    calls: str
+    reasoning: str | None = None
+    """None: the family's thoughts are in `<think>` tags, or in marks that `rendering` turns into those."""
+
+
+PARSERS_BY_MARK = {
+    "<|channel|>": Parsers(vllm_internals.HARMONY, "openai_gptoss"),
+    "[TOOL_CALLS]": Parsers("mistral", "mistral"),
+    "<atem:invoke": Parsers("muse_glimmer", "muse_glimmer"),
+    "<|message_model|>": Parsers("inkling", "inkling"),
+    "<|start_of_role|>": Parsers("granite4"),
+    "</assistant>": Parsers("poolside_v1"),
+    "<arg_key>": Parsers("glm47"),
+    "<function=": Parsers("qwen3_coder"),
+    "<tool_call>": Parsers("hermes"),
+    "<|start_header_id|>": Parsers("llama3_json"),
 }
-"""The response template for models that TRL does not know, and that write JSON between tags, as granite does."""
+"""By a text in the chat template: the parsers to try first, where several would read its calls or it needs two."""
+_ANY_JSON = ("llama3_json", "llama4_json", "xlam")
+"""These take JSON from anywhere in a text, so they are tried last."""
+
+_PROBE_PROPERTIES = {"code": {"type": "string", "description": "x"}, "line": {"type": "integer", "description": "x"}}
+_PROBE_PARAMETERS = {"type": "object", "properties": _PROBE_PROPERTIES, "required": ["code", "line"]}
+_PROBE_SCHEMA = {"type": "function", "function": {"name": "edit", "description": "x", "parameters": _PROBE_PARAMETERS}}
+_PROBE_ARGUMENTS = {"code": "    if x:\n        return 1\n", "line": 2}
+"""A parser for a similar format may read a call, but strip its code or leave its number a text."""
 
 
 class CallParser:
@@ -36,46 +57,95 @@ class CallParser:
         self.tokenizer: Any = rendering.load_tokenizer(model_dir, model.trust_remote_code, model.template)
         rendering.require_tool_turns(self.tokenizer)
         self._end_ids = rendering.find_stop_token_ids(self.tokenizer, model_dir)
-
-        if getattr(self.tokenizer, "response_template", None) is None:
-            from trl import add_response_schema
-
-            with suppress(ValueError):  # TRL does not know this chat template
-                add_response_schema(self.tokenizer)
-        self._has_template = getattr(self.tokenizer, "response_template", None) is not None
-        self._check()
+        self._parsers_tokenizer = vllm_internals.cache_vocabulary(self.tokenizer)
+        self.parsers = self._choose_parsers()
 
     def parse(self, context: Sequence[int], ids: Sequence[int], schemas: Sequence[str]) -> dict[str, Any]:
-        """Return the message in a turn's tokens. Raises ValueError if it has a call that cannot be read.
+        """Return the message in a turn's tokens. A call that the parser does not find stays in its content.
 
         Args:
             context: all tokens before the turn, because a prompt may have opened its thought.
-        """
-        tools = [json.loads(schema) for schema in schemas]
-        end = self._decode(ids[-1:]) if ids and ids[-1] in self._end_ids else ""
-        text = self._decode(ids)
-        try:
-            if self._has_template:
-                message = self.tokenizer.parse_response(text, prefix=self._decode(context), tools=tools)
-            else:
-                message = self.tokenizer.parse_response(text.removesuffix(end), TAGGED_JSON, prefix="", tools=tools)
-        except (TypeError, LookupError, AttributeError, RecursionError) as e:  # JSON of another shape
-            raise ValueError(str(e)) from e
 
-        content = (message or {}).get("content") or ""
-        return {**(message or {}), "role": "assistant", "content": content.removesuffix(end)}
+        Raises:
+            ValueError: the parser fails on the turn.
+        """
+        return self._parse_with(self.parsers, context, ids, schemas)
+
+    def write(
+        self, thought: str, calls: tuple[ToolCall, ...], schemas: Sequence[str], follows_result: bool
+    ) -> list[int]:
+        """Return the tokens of a turn with these calls, in the template's form.
+
+        Raises:
+            ValueError: that form cannot hold them, as when it has room for only one.
+        """
+        earlier_turns = (rendering.PROBE_CALL, rendering.PROBE_RESULT) if follows_result else ()
+        try:
+            context, ids = rendering.render_example(
+                self.tokenizer, "x", thought, tool_use=ToolUse(turns=earlier_turns), calls=calls
+            )
+        except BadInput as e:
+            raise ValueError(str(e.__cause__ or e)) from e
+
+        if len(self.parse(context, ids, schemas).get("tool_calls", ())) != len(calls):
+            raise ValueError("make one call at a time, in the form that the instructions show")
+        return ids
+
+    def _parse_with(
+        self, parsers: Parsers, context: Sequence[int], ids: Sequence[int], schemas: Sequence[str]
+    ) -> dict[str, Any]:
+        text = self._decode(ids[:-1] if ids and ids[-1] in self._end_ids else ids)
+
+        # A call that is drafted in a thought is not made, unless the thought is never closed.
+        thought = ""
+        if not parsers.reasoning:
+            if rendering.has_thought_tokens(self.tokenizer):
+                text = rendering.normalise_thought_marks(text)
+            thought, text = split_thought(rendering.find_opened_thought(self.tokenizer, context) + text)
+        open_thought = re.match(r"\s*<think>", text)
+        text = text[open_thought.end() :] if open_thought else text
+
+        tools = [json.loads(schema) for schema in schemas]
+        turn = vllm_internals.parse_turn(self._parsers_tokenizer, *parsers, text, tools)
+
+        # Some parsers drop what they cannot read, or trim an answer.
+        is_verbatim = not turn.calls and (not parsers.reasoning or has_call_markup(text))
+        content = text if is_verbatim else turn.content
+        thought = thought or turn.thought
+        if open_thought and (turn.calls or not has_call_markup(text)):
+            thought, content = content, ""
+
+        optional = {"reasoning_content": thought.strip(), "tool_calls": [_format_call(*call) for call in turn.calls]}
+        return {"role": "assistant", "content": content.strip()} | {k: v for k, v in optional.items() if v}
 
     def _decode(self, ids: Sequence[int]) -> str:
         return str(self.tokenizer.decode(list(ids), clean_up_tokenization_spaces=False))
 
-    def _check(self) -> None:
-        prompt_ids, call_ids = rendering.render_example(self.tokenizer, "x", "", calls=rendering.PROBE_CALL.calls)
-        (written,) = format_messages([rendering.PROBE_CALL])[0]["tool_calls"]
-        with suppress(ValueError):
-            calls = self.parse(prompt_ids, call_ids, ()).get("tool_calls") or []
-            if [call.get("function") for call in calls] == [written["function"]]:
-                return
+    def _choose_parsers(self) -> Parsers:
+        call = ToolCall("edit", json.dumps(_PROBE_ARGUMENTS))
+        context, ids = rendering.render_example(self.tokenizer, "x", "", calls=(call,))
+
+        for parsers in self._list_candidates():
+            with suppress(ValueError):
+                message = self._parse_with(parsers, context, ids, [json.dumps(_PROBE_SCHEMA)])
+                if message.get("tool_calls") == [_format_call(call.name, call.arguments)]:
+                    return parsers
         raise BadInput(
-            f"neither transformers nor TRL can read the tool calls of {self.tokenizer.name_or_path}, which look like "
-            f"{self._decode(call_ids)!r}; add a response_template to its tokenizer_config.json"
+            f"no parser of vLLM can read the tool calls of {self.tokenizer.name_or_path}, which look like "
+            f"{self._decode(ids)!r}; add a response_template to its tokenizer_config.json"
         )
+
+    def _list_candidates(self) -> list[Parsers]:
+        """List the likely parsers first. Among the others is `hf`, which follows the model's `response_template`."""
+        template = str(self.tokenizer.get_chat_template())
+        likely = [parsers for mark, parsers in PARSERS_BY_MARK.items() if mark in template]
+        names = sorted(vllm_internals.list_tool_parsers(), key=lambda name: (name in _ANY_JSON, name))
+        return likely + [Parsers(name) for name in names if name != vllm_internals.HARMONY]
+
+
+def _format_call(name: str, arguments: str) -> dict[str, Any]:
+    """Leave out the parser's id, which is random. Arguments that are no JSON stay a text."""
+    function: dict[str, Any] = {"name": name, "arguments": arguments}
+    with suppress(ValueError, RecursionError):
+        function["arguments"] = from_json(arguments)
+    return {"type": "function", "function": function}

@@ -30,6 +30,7 @@ class ResultEncoder:
         control_tokens = [token for token in self._tokenizer.get_added_vocab() if len(token.strip()) > 1]
         self._control_start = re.compile(f"(?={'|'.join(map(re.escape, control_tokens)) or '(?!)'}).", re.S)
 
+        self._takes_several_calls = self._try_several_calls()
         self.training_template: str | None = None
         """TRL's variant of the chat template, if it is needed."""
         if not self._keeps_earlier_turns():
@@ -50,7 +51,7 @@ class ResultEncoder:
     def _format(self, results: Sequence[Turn]) -> str:
         """Return what the results add to a made-up conversation. Some templates look up the name of each call."""
         calls = tuple(ToolCall(result.tool_name, "{}", result.call_id) for result in results)
-        turns = [Turn("user", "x"), Turn("assistant", "", calls)]
+        turns = [Turn("user", "x"), Turn("assistant", "", calls if self._takes_several_calls else calls[:1])]
         before = rendering.format_conversation(self._tokenizer, turns).rstrip()
         after = rendering.format_conversation(self._tokenizer, [*turns, *results])
         if not after.startswith(before):
@@ -59,6 +60,15 @@ class ResultEncoder:
                 "and TRL has no training variant of it; set model.chat_template to a template that only appends"
             )
         return after[len(before) :]
+
+    def _try_several_calls(self) -> bool:
+        """Llama's template refuses a turn with several calls, which its parser reads all the same."""
+        calls = (ToolCall("first", "{}"), ToolCall("second", "{}"))
+        try:
+            rendering.format_conversation(self._tokenizer, [Turn("user", "x"), Turn("assistant", "", calls)])
+        except BadInput:
+            return False
+        return True
 
     def _keeps_earlier_turns(self) -> bool:
         try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+from pydantic import BaseModel
 from typer.testing import CliRunner
 
 from haloforge import evaluate_model
@@ -139,6 +140,43 @@ def test_a_reward_gets_a_list_as_in_trl_and_the_server_gets_only_what_its_protoc
     assert request["tools"][0]["function"].keys() == {"name", "description", "parameters"}
 
 
+def reply_with(service, *messages):
+    """The model writes these messages, one a turn, and then answers."""
+
+    def answer(request):
+        turn = sum(message["role"] == "assistant" for message in request["messages"])
+        if "tools" not in request or turn == len(messages):
+            return make_completion("1717", tokens=10)
+        fields = dict(messages[turn])
+        return make_completion(fields.pop("content"), tokens=10, **fields)
+
+    service.answer = answer
+
+
+def test_a_server_gets_its_own_message_back_and_only_a_broken_call_is_repaired(service):
+    function = {"name": "count", "arguments": '{"article":"bolts"}'}
+    call = {"id": "a", "type": "function", "function": function, "extra_content": {"signature": "c2ln"}}
+    broken = call | {"id": "b", "function": function | {"arguments": "{bolts"}}
+    message = {"role": "assistant", "content": None, "reasoning_content": "I count.", "tool_calls": [call, broken]}
+    reply_with(service, message)
+    run(service, "--tools=store.py")
+
+    _, returned, *results = service.asked[-1]["messages"]
+    repaired = broken | {"function": {"name": "unknown", "arguments": "{}"}}
+    assert returned == message | {"tool_calls": [call, repaired]}
+    assert [result["tool_call_id"] for result in results] == ["a", "b"]
+
+
+def test_a_call_that_the_server_left_in_the_text_is_run_if_it_is_plain_json_and_else_counted(service):
+    call = '```json\n{"name": "count", "arguments": {"article": "bolts"}}\n```'
+    reply_with(service, *({"role": "assistant", "content": text} for text in (f"I will look.\n{call}", call)))
+    assert "2.00 tool calls per episode, 50% of them failed (malformed: 1)" in run(service, "--tools=store.py")
+
+    *_, returned, result = service.asked[-1]["messages"]
+    assert (returned["content"], returned["tool_calls"][0]["function"]["name"]) == ("", "count")
+    assert (result["tool_call_id"], result["content"][:4]) == (returned["tool_calls"][0]["id"], "1717")
+
+
 @pytest.mark.parametrize(
     ("options", "words"),
     [
@@ -154,6 +192,21 @@ def test_a_reward_gets_a_list_as_in_trl_and_the_server_gets_only_what_its_protoc
 def test_bad_tools_are_refused_before_any_request(service, options, words):
     assert words in run(service, *options, exit_code=2)
     assert service.asked == []
+
+
+class Parcel(BaseModel):
+    weight_kg: int
+
+
+def test_python_takes_a_function_whose_hints_name_a_class(service):
+    def weigh(parcel: Parcel) -> int:
+        """Weigh a parcel."""
+        return parcel.weight_kg
+
+    lay_out(service, ("weigh", '{"parcel": {"weight_kg": 30}}'))
+    evaluate_model("m", [{"prompt": "Weigh.", "answer": "30"}], url=service.url, tools=[weigh])
+    assert "weight_kg" in json.dumps(service.asked[-1]["tools"])
+    assert service.asked[-1]["messages"][-1]["content"] == "30"
 
 
 def test_python_takes_functions_and_classes(service):

@@ -118,12 +118,16 @@ def test_the_same_file_trains_in_trl(place, monkeypatch):
     from transformers import AutoTokenizer
     from trl import GRPOConfig, GRPOTrainer
 
-    from haloforge.model.tool_calls import TAGGED_JSON
-
     monkeypatch.setenv("TRL_EXPERIMENTAL_SILENCE", "1")
     own = runpy.run_path(str(place / "store.py"))
     tokenizer = AutoTokenizer.from_pretrained(place / "sft/final_model", eos_token="<|im_end|>")
-    tokenizer.response_template = TAGGED_JSON | {"start_anchor": "<|im_start|>assistant\n"}
+    calls = {"open": "<tool_call>", "close": "</tool_call>", "repeats": True, "content": "json"}
+    calls["transform"] = {"type": "function", "function": "{content}"}
+    tokenizer.response_template = {
+        "defaults": {"role": "assistant"},
+        "start_anchor": "<|im_start|>assistant\n",
+        "fields": {"tool_calls": calls, "content": {"content": "text"}},
+    }
     settings = GRPOConfig(
         output_dir=str(place / "trl"), max_steps=2, per_device_train_batch_size=8, num_generations=4, temperature=0.7,
         max_completion_length=96, logging_steps=1, save_strategy="no", report_to="none", use_cpu=True, bf16=False,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 from pathlib import Path
 
 from tests.support.published_tokenizers import read_trl_template
@@ -44,6 +46,27 @@ def build_tool_tokenizer(folder: Path, template: str = "qwen2_5"):
     tokenizer.eos_token = "<|im_end|>"
     tokenizer.save_pretrained(folder)
     return tokenizer
+
+
+_MARK = re.compile(r"<\|\w+\|?>|<\w+\|>|\[/?[A-Z_]+\]|<｜[^｜]+｜>|<\|\"\|>")
+
+
+def build_family_tokenizer(folder: Path, template: str, stop_tokens: tuple[str, ...]) -> None:
+    """Save a tokenizer with a token for each byte and each mark of the template's text. The first stop token is EOS."""
+    from tokenizers import Tokenizer, decoders, models, pre_tokenizers
+    from transformers import PreTrainedTokenizerFast
+
+    alphabet = sorted(pre_tokenizers.ByteLevel.alphabet())
+    inner = Tokenizer(models.BPE({character: id_ for id_, character in enumerate(alphabet)}, []))
+    inner.pre_tokenizer = pre_tokenizers.ByteLevel(add_prefix_space=False)
+    inner.decoder = decoders.ByteLevel()
+
+    tokenizer = PreTrainedTokenizerFast(tokenizer_object=inner, eos_token=stop_tokens[0], bos_token="<bos>")
+    tokenizer.add_tokens(sorted({*_MARK.findall(template), *stop_tokens}), special_tokens=True)
+    tokenizer.chat_template = template
+    tokenizer.save_pretrained(folder)
+    stop_ids = tokenizer.convert_tokens_to_ids(list(stop_tokens))
+    (folder / "generation_config.json").write_text(json.dumps({"eos_token_id": stop_ids}))
 
 
 PUBLISHED_TEMPLATES = (

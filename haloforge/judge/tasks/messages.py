@@ -195,14 +195,28 @@ def format_messages(turns: Iterable[Turn]) -> list[dict[str, Any]]:
 
 def format_server_messages(turns: Iterable[Turn]) -> list[dict[str, Any]]:
     """Return the messages as OpenAI's protocol wants them: each call has an id, and its arguments as a text."""
-    messages = format_messages(turns)
-    call_ids: list[str] = []
-    for number, message in enumerate(messages):
-        if "tool_calls" in message:
-            for index, call in enumerate(message["tool_calls"]):
-                call.setdefault("id", f"c{number:05}{index:03}")  # Mistral wants nine letters or digits
-                call["function"]["arguments"] = to_json(call["function"]["arguments"], ensure_ascii=False)
-            call_ids = [call["id"] for call in message["tool_calls"]]
-        elif message["role"] == "tool":
-            message.setdefault("tool_call_id", call_ids.pop(0) if len(call_ids) > 1 else call_ids[0])
+    messages = format_messages(add_call_ids(turns))
+    for message in messages:
+        for call in message.get("tool_calls", ()):
+            call["function"]["arguments"] = to_json(call["function"]["arguments"], ensure_ascii=False)
     return messages
+
+
+def add_call_ids(turns: Iterable[Turn]) -> list[Turn]:
+    """Give an id to each call that has none, and to its result. Servers and some chat templates pair them by it."""
+    linked = []
+    open_ids = [""]
+    for number, turn in enumerate(turns):
+        if turn.calls:
+            open_ids = [call.id or make_call_id(number, index) for index, call in enumerate(turn.calls)]
+            calls = tuple(replace(call, id=id_) for call, id_ in zip(turn.calls, open_ids, strict=True))
+            turn = replace(turn, calls=calls)
+        elif turn.role == "tool":
+            next_id = open_ids.pop(0) if len(open_ids) > 1 else open_ids[0]
+            turn = replace(turn, call_id=turn.call_id or next_id)
+        linked.append(turn)
+    return linked
+
+
+def make_call_id(message_number: int, index: int) -> str:
+    return f"c{message_number:05}{index:03}"  # Mistral wants nine letters or digits

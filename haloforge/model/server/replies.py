@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from haloforge.judge.answers.turns import shows_thought
@@ -47,12 +47,16 @@ class Reply:
     """The time from request to reply, without failed attempts and waits."""
     model: str = ""
     """The model that has answered, if the server says so."""
-    calls: tuple[Any, ...] = ()
-    """The message's `tool_calls`, as the server sent them."""
+    message: Mapping[str, Any] = field(default_factory=dict, compare=False)
+    """A chat reply's message, as the server sent it."""
 
     def __post_init__(self) -> None:
         for name in ("text", "thought"):  # JSON can hold a lone surrogate, which UTF-8 files cannot
             object.__setattr__(self, name, getattr(self, name).encode(errors="replace").decode())
+
+    @property
+    def calls(self) -> list[Any]:
+        return list(self.message.get("tool_calls") or ())
 
     @property
     def problem(self) -> str:
@@ -81,9 +85,8 @@ def parse_completion(body: Mapping[str, Any]) -> Reply:
     reasoning_tokens = unlisted_tokens or (usage.get("completion_tokens_details") or {}).get("reasoning_tokens")
 
     reason = choice.get("finish_reason")
-    calls = tuple(message.get("tool_calls") or ())
     error = DECLINED if message.get("refusal") else classify_failure(text, reason)
-    if calls and error == EMPTY:
+    if message.get("tool_calls") and error == EMPTY:
         error = None
     has_generated = reason or tokens_out or thought
     if choice.get("error") or (error == EMPTY and not has_generated):
@@ -100,7 +103,7 @@ def parse_completion(body: Mapping[str, Any]) -> Reply:
         thought=str(thought),
         has_thought=has_thought,
         model=model,
-        calls=calls,
+        message=message,
     )
 
 

@@ -23,9 +23,12 @@ from haloforge.judge.tasks.tool_use import parse_calls
 from haloforge.judge.tools.definitions import ToolSettings
 from haloforge.judge.tools.results import MALFORMED, ToolResult, report_failure
 from haloforge.judge.tools.runner import Session, Tools
+from haloforge.model.tool_text import looks_like_call, read_json_calls, split_thought
 
 UNREAD_CALL = ToolCall("unknown", "{}")
 """Stands for a call of which not even the name can be read."""
+MAX_PROBLEM_CHARACTERS = 200
+"""A parser's message about a malformed call is cut here, because it may quote the whole call."""
 _THOUGHT = re.compile(r"<think>\n(.*?)\n</think>\n\n", re.S)
 
 
@@ -109,7 +112,7 @@ async def play_episode(player: Player, tools: Tools, task: Task, max_calls: int)
 
 async def _run_calls(session: Session, attempts: Sequence[Attempt], task: Task) -> list[ToolResult]:
     """Run a turn's calls in their order, because a later one may depend on what an earlier one has changed."""
-    names = [json.loads(schema)["function"]["name"] for schema in task.tool_use.schemas]
+    names = _list_tool_names(task)
     results = []
     for call, problem in attempts:
         if not problem and call.name not in names:
@@ -127,6 +130,24 @@ def read_attempt(written: Any) -> Attempt:
     except BadInput as e:
         return Attempt(UNREAD_CALL, str(e))
     return Attempt(call)
+
+
+def find_attempts_in_text(text: str, task: Task) -> list[Attempt]:
+    """Return the calls of a message in which the parser has found none. Only one that is all JSON calls can be run."""
+    names = _list_tool_names(task)
+    _, reply = split_thought(text)
+    attempts = [read_attempt(written) for written in read_json_calls(reply, names)]
+    if not attempts and looks_like_call(reply, names):
+        return [make_unread_attempt("write it in the form that the instructions show")]
+    return attempts
+
+
+def make_unread_attempt(reason: str) -> Attempt:
+    return Attempt(UNREAD_CALL, f"the tool call cannot be read: {reason}"[:MAX_PROBLEM_CHARACTERS])
+
+
+def _list_tool_names(task: Task) -> list[str]:
+    return [json.loads(schema)["function"]["name"] for schema in task.tool_use.schemas]
 
 
 def _format_as_trl(turns: Sequence[Turn], results: Sequence[ToolResult]) -> tuple[dict[str, Any], ...]:

@@ -1,4 +1,4 @@
-"""Episodes in haloforge's own engine. An episode is one sample, whose token ids are only ever appended."""
+"""Episodes in haloforge's own engine. An episode is one sample, whose earlier turns never change."""
 
 from __future__ import annotations
 
@@ -9,16 +9,19 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Form, Sample, SampleRequest, Turn
-from haloforge.judge.tasks.messages import THOUGHT_FIELDS, add_thought
+from haloforge.judge.tasks.messages import add_thought
 from haloforge.judge.tools.runner import Tools
 from haloforge.model import rendering
 from haloforge.model.tool_calls import CallParser
 from haloforge.model.tool_results import ResultEncoder
-from haloforge.run.rollout.episodes import UNREAD_CALL, Attempt, ModelTurn, play_episode, read_attempt
+from haloforge.run.rollout.episodes import (
+    ModelTurn,
+    find_attempts_in_text,
+    make_unread_attempt,
+    play_episode,
+    read_attempt,
+)
 from haloforge.run.rollout.sampling import Generator
-
-MAX_PROBLEM_CHARACTERS = 200
-"""The parser's message about a malformed call is cut here, because it may quote the whole call."""
 
 
 class EpisodeGenerator:
@@ -77,27 +80,53 @@ class _TokenPlayer:
         new_ids = sample.token_ids[start:]
         context = (*sample.prompt_token_ids, *self._ids)
 
-        self._ids += new_ids
-        self._mask += [1] * len(new_ids)
+        turn, ids = self._read_turn(context, new_ids, sample.finish_reason)
+        self._ids += ids
+        self._mask += [1] * len(ids)
         self._logprobs += (sample.logprobs or ())[start:]
-        return self._read_turn(context, new_ids, sample.finish_reason)
+        return turn
 
-    def _read_turn(self, context: Sequence[int], ids: Sequence[int], finish_reason: str) -> ModelTurn:
+    def _read_turn(
+        self, context: Sequence[int], ids: Sequence[int], finish_reason: str
+    ) -> tuple[ModelTurn, Sequence[int]]:
+        """Return the turn, and the tokens that stand for it in the episode."""
         text = rendering.find_opened_thought(self._tokenizer, context) + rendering.decode_answer(self._tokenizer, ids)
+        as_written = Turn("assistant", text)
         if finish_reason != "stop":
-            return ModelTurn(Turn("assistant", text), finish_reason)
+            return ModelTurn(as_written, finish_reason), ids
 
         try:
-            message = self._episodes.parser.parse(context, ids, self._request.task.tool_use.schemas)
+            turn, kept_ids = self._read_message(context, ids)
         except ValueError as e:
-            problem = f"the tool call cannot be read: {e}"[:MAX_PROBLEM_CHARACTERS]
-            return ModelTurn(Turn("assistant", text), finish_reason, [Attempt(UNREAD_CALL, problem)])
+            return ModelTurn(as_written, finish_reason, [make_unread_attempt(str(e))]), ids
 
-        attempts = [read_attempt(written) for written in message.get("tool_calls") or ()]
-        thought = next((message[name] for name in THOUGHT_FIELDS if message.get(name)), None)
+        if len(self._ids) + len(kept_ids) > self._request.max_new_tokens:
+            return ModelTurn(as_written, "length"), ids
+        if any(attempt.problem for attempt in turn.attempts):
+            turn = turn._replace(message=replace(turn.message, text=text))
+        return turn, kept_ids
+
+    def _read_message(self, context: Sequence[int], ids: Sequence[int]) -> tuple[ModelTurn, Sequence[int]]:
+        """Raises ValueError if the turn has a call that cannot be read."""
+        parser = self._episodes.parser
+        task = self._request.task
+        message = parser.parse(context, ids, task.tool_use.schemas)
+        thought = add_thought("", message.get("reasoning_content"))
+        content = message["content"]
+
+        attempts = [read_attempt(written) for written in message.get("tool_calls", ())]
+        is_parsed = bool(attempts)
+        attempts = attempts or find_attempts_in_text(content, task)
         calls = tuple(call for call, problem in attempts if not problem)
-        content = add_thought(message["content"], thought) if len(calls) == len(attempts) else text
-        return ModelTurn(Turn("assistant", content, calls), finish_reason, attempts)
+
+        # RAFT learns a call in plain JSON in the template's form, which is the only one that servers read. An objective
+        # that needs the sampler's log-probabilities can only learn from the tokens that were sampled.
+        if calls and not is_parsed and len(calls) == len(attempts):
+            content = ""
+            follows_result = bool(self._ids or task.tool_use.turns)
+            written_ids = parser.write(thought, calls, task.tool_use.schemas, follows_result)
+            ids = ids if self._request.wants_logprobs else written_ids
+        return ModelTurn(Turn("assistant", thought + content, calls), "stop", attempts), ids
 
     def add_results(self, results: Sequence[Turn]) -> bool:
         """Results without room for a turn after them are left out, so the last token is always the model's."""
@@ -111,6 +140,6 @@ class _TokenPlayer:
         return True
 
     def build_sample(self) -> Sample:
-        """The last turn's sample has the tokens of all turns, but only its own log-probabilities."""
+        """The last turn's sample has only its own log-probabilities, and its turn as it was sampled."""
         logprobs = None if self._last_sample.logprobs is None else tuple(self._logprobs)
-        return replace(self._last_sample, logprobs=logprobs, loss_mask=tuple(self._mask))
+        return replace(self._last_sample, token_ids=tuple(self._ids), logprobs=logprobs, loss_mask=tuple(self._mask))

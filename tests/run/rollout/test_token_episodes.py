@@ -8,14 +8,13 @@ from dataclasses import replace
 
 import pytest
 
-from haloforge.config import ModelBlock, RaftConfig
+from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ENVIRONMENT_LOST, TOO_MANY_CALLS, Sample, SampleRequest
 from haloforge.judge.tasks.prompts import parse_prompt
 from haloforge.judge.tools.results import ToolResult
 from haloforge.judge.tools.worker import EnvironmentReport
 from haloforge.model.rendering import load_tokenizer, render_task
-from haloforge.model.tool_calls import CallParser
 from haloforge.page.samples import select_texts
 from haloforge.run.folders.run import make_sample_row, parse_sample_row
 from haloforge.run.reports.curves import select_cycle_scalars
@@ -27,6 +26,7 @@ from tests.support.tool_models import ANSWER, CALL, CALL_TEXT, QUESTION, RESULT,
 pytestmark = pytest.mark.xdist_group("training")
 
 TASK = parse_prompt({"id": "a", "prompt": [QUESTION], "answer": "1717", "tools": [SCHEMA]})
+FENCED_CALL = '```json\n{"name": "count", "arguments": {"article": "bolts"}}\n```'
 FOUND = ToolResult(RESULT["content"])
 
 
@@ -100,12 +100,12 @@ class FakeTools:
         self.open_episodes -= 1
 
 
-def play_turns(model, turns, tools=None, max_new_tokens=900):
+def play_turns(model, turns, tools=None, max_new_tokens=900, wants_logprobs=True):
     tools = tools or FakeTools()
     engine = FakeEngine(model, lambda _, turn: turns[turn])
     generator = EpisodeGenerator(engine, tools, RaftConfig(episodes={"max_calls": 2}), model)
     sample = asyncio.run(
-        generator.sample(SampleRequest("a/0", TASK, 0, 0, 0, 1.0, max_new_tokens, wants_logprobs=True))
+        generator.sample(SampleRequest("a/0", TASK, 0, 0, 0, 1.0, max_new_tokens, wants_logprobs=wants_logprobs))
     )
     assert tools.open_episodes == 0
     return sample, engine
@@ -132,6 +132,8 @@ def test_an_episode_is_one_sample_whose_tokens_are_only_appended(model):
         (CALL_TEXT.replace("count", "weigh"), "there is no tool weigh; the tools are count"),
         (CALL_TEXT.replace('{"article": "bolts"}', "[1]"), "expected a JSON object"),
         ("<tool_call>\n17\n</tool_call>", "error"),
+        (f"I will look.\n{FENCED_CALL}", "cannot be read"),
+        (FENCED_CALL.replace("count", "weigh"), "there is no tool weigh"),
     ],
 )
 def test_a_malformed_call_goes_back_to_the_model_and_is_counted(model, turn, words):
@@ -174,15 +176,19 @@ def test_a_thought_has_a_field_of_its_own_as_in_trl(tmp_path):
     assert (first, last) == (CALL | {"reasoning_content": "Look."}, ANSWER | {"reasoning_content": "So."})
 
 
-def test_tagged_json_is_read_also_if_trl_does_not_know_the_template_and_other_forms_are_refused(model):
-    tokenizer = load_tokenizer(model)
-    edited = tokenizer.chat_template + "{# edited #}"
-    parser = CallParser(model, ModelBlock(chat_template=edited))
-    assert parser.parse([], tokenizer.encode(f"{CALL_TEXT}<|im_end|>"), []) == CALL
-    assert parser.parse([], tokenizer.encode("1717<|im_end|>"), []) == ANSWER
+def test_a_call_in_plain_json_is_run_and_raft_learns_it_in_the_templates_form(model):
+    sample, engine = play_turns(model, [FENCED_CALL, FENCED_CALL, "1717"], wants_logprobs=False)
+    assert (sample.episode.messages, sample.episode.failures) == ((CALL, RESULT, CALL, RESULT, ANSWER), {})
 
-    with pytest.raises(BadInput, match="add a response_template"):
-        CallParser(model, ModelBlock(chat_template=edited.replace("tool_call>", "call>")))
+    own_ids = [id_ for id_, is_own in zip(sample.token_ids, sample.loss_mask, strict=True) if is_own]
+    assert engine.tokenizer.decode(own_ids) == f"{CALL_TEXT}<|im_end|>{CALL_TEXT}<|im_end|>1717<|im_end|>"
+
+
+def test_an_objective_with_log_probabilities_keeps_the_tokens_that_were_sampled(model):
+    sample, engine = play_turns(model, [FENCED_CALL, "1717"])
+    assert sample.episode.messages == (CALL, RESULT, ANSWER)
+    assert engine.tokenizer.decode(sample.token_ids).startswith(FENCED_CALL)
+    assert [logprob is not None for logprob in sample.logprobs] == list(map(bool, sample.loss_mask))
 
 
 # ── in the loop ─────────────────────────────────────────────────────────────────────────────────────────────────

@@ -1,0 +1,86 @@
+"""Finds the calls that a parser has left in a turn's text. The rules are the same for every family and every server.
+
+Qwen2.5-Coder, for one, writes its calls as fenced JSON, which no server takes for a call.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection
+from typing import Any
+
+_THOUGHT = re.compile(r"\s*<think>(.*?)</think>", re.S)
+_WRAPPING = re.compile(r"(?:[\s,;]|`{3,}\w*|`|</?\|?\w+\|?>|\[TOOL_CALLS\])*")
+"""Matches what may stand before, between and after calls in JSON: fences, tags and separators."""
+_ARGUMENT_KEYS = {"arguments", "parameters"}
+_CALL_KEYS = {"name", "type", "id", *_ARGUMENT_KEYS}
+
+_FENCE = re.compile(r"(`{3,})[^\n`]*\n(.*?)(?:\1|\Z)", re.S)
+_CALL_MARKUP = re.compile(
+    r"""(?<!["'`])(?:
+        </?\|?(?:tool_calls?|function_calls?|python_tag)\w*\|?>
+      | <function(?:=|\ name=) | <(?:\w+:)?invoke\ name= | <arg_key>
+      | <｜(?:tool▁call|DSML｜) | \[TOOL_CALLS\]
+      | \bto=(?!self\b|user\b)[\w.-]+ [^<\n]* <\|(?:channel|constrain|message)\|>
+    )""",
+    re.X,
+)
+"""Matches the marks of a call in any family, unless they are quoted."""
+_ARGUMENTS_KEY = re.compile(r"""["'](?:arguments|parameters|args|params|input|action_input)["']\s*:""")
+
+
+def split_thought(text: str) -> tuple[str, str]:
+    """Return the thought that a turn begins with and closes, and the rest."""
+    match = _THOUGHT.match(text)
+    return (match[1], text[match.end() :]) if match else ("", text)
+
+
+def read_json_calls(text: str, tool_names: Collection[str]) -> list[dict[str, Any]]:
+    """Return the calls of a text that has nothing else, or an empty list."""
+    values = []
+    rest = _skip_wrapping(text)
+    while rest:
+        try:
+            value, end = json.JSONDecoder().raw_decode(rest)
+        except (ValueError, RecursionError):
+            return []
+        values += value if isinstance(value, list) else [value]
+        rest = _skip_wrapping(rest[end:])
+
+    functions = [value.get("function", value) if isinstance(value, dict) else value for value in values]
+    return functions if all(_is_call(function, tool_names) for function in functions) else []
+
+
+def _skip_wrapping(text: str) -> str:
+    match = _WRAPPING.match(text)
+    return text[match.end() :] if match else text
+
+
+def _is_call(value: Any, tool_names: Collection[str]) -> bool:
+    """An answer in JSON may well have a name and parameters, but hardly a name and arguments."""
+    if not isinstance(value, dict) or not isinstance(value.get("name"), str) or not value.keys() <= _CALL_KEYS:
+        return False
+    return "arguments" in value or ("parameters" in value and value["name"] in tool_names)
+
+
+def has_call_markup(text: str) -> bool:
+    return bool(_CALL_MARKUP.search(_drop_programs(text)))
+
+
+def looks_like_call(text: str, tool_names: Collection[str]) -> bool:
+    """Whether a text has a family's marks of a call, or calls one of the tools in JSON, in Python or as in ReAct."""
+    name = f"(?:functions\\.)?(?:{'|'.join(map(re.escape, tool_names))})"
+    prose = _drop_programs(text)
+
+    names_tool = re.search(rf"""["'](?:name|tool|tool_name|function|action)["']\s*:\s*["']{name}["']""", prose)
+    is_json = names_tool and _ARGUMENTS_KEY.search(prose)
+    python_call = rf"""\[?{name}\(\s*(?:(?:\w+\s*=|["']).*)?\)\]?[\s`]*\Z"""
+    is_python = re.search(rf"(?:\A[\s`]*|```\w*\n|:\n+){python_call}", text, re.S)
+    is_react = re.search(rf"^Action: *{name}\s+Action Input:", prose, re.M)
+    return has_call_markup(text) or bool(is_json or is_python or is_react)
+
+
+def _drop_programs(text: str) -> str:
+    """Remove the fenced blocks that hold neither JSON nor tags. A program may deal with calls without being one."""
+    return _FENCE.sub(lambda fence: fence[2] if fence[2].lstrip().startswith(("{", "[", "<")) else "", text)

@@ -34,6 +34,8 @@ OTHER_TRAINERS = ("could not import 'verl", "could not import 'verifiers")
 """Their packages want other versions than ours, so they are never in the same environment."""
 TRACKERS = ("could not import 'wandb", "could not import 'mlflow")
 """They would replace pinned packages too."""
+BUILT_FROM_SOURCE = ("could not import 'reasoning_gym",)
+"""It needs pycosat, which has no wheel. `make setup` must work without Python's headers."""
 
 
 def pytest_addoption(parser):
@@ -106,7 +108,8 @@ def refuse_skip(report, config):
     """With `--require`, fail a skipped test or file, unless it lacks something that nobody can install."""
     if report.skipped and config.getoption("--require") and not hasattr(report, "wasxfail"):
         reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else str(report.longrepr)
-        allowed = (*RIGHTS, *OTHER_TRAINERS, *TRACKERS, NOT_REBUILT_REASON, *config.getoption("--may-skip"))
+        packages = (*OTHER_TRAINERS, *TRACKERS, *BUILT_FROM_SOURCE)
+        allowed = (*RIGHTS, *packages, NOT_REBUILT_REASON, *config.getoption("--may-skip"))
         if not any(words in reason for words in allowed):
             report.outcome = "failed"
             report.longrepr = f"--require: this test may not skip here ({reason})"

@@ -45,6 +45,13 @@ def perturb(answer: str, chance: random.Random) -> Iterator[tuple[str, str]]:
     yield "zero", "0"
 
 
+def find_right_answer(task: dict) -> str:
+    """Some kinds have no answer, and at most an example of one in their metadata."""
+    names = ("example_correct_answer", "example_answer", "possible_answer")
+    example = next((task["metadata"][name] for name in names if name in task["metadata"]), "none")
+    return task["answer"] or (example if isinstance(example, str) else json.dumps(example))
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tasks", type=int, default=3, help="of each generator")
@@ -56,21 +63,23 @@ def main() -> None:
     with contextlib.redirect_stdout(sys.stderr):  # some generators print
         for name in sorted(set(DATASETS) - {"composite"}):
             dataset = reasoning_gym.create_dataset(name, size=options.tasks, seed=options.seed)
-            for number, task in enumerate(dataset):
-                if task["answer"] is None:  # only the scorer knows what is right
-                    continue
-                replies = {task["answer"]: "exact"}
-                for kind, reply in perturb(task["answer"], chance):
+            tasks = list(dataset)
+            for number, task in enumerate(tasks):
+                right = find_right_answer(task)
+                replies = {right: "exact"}
+                for kind, reply in perturb(right, chance):
                     replies.setdefault(reply, kind)
+                replies.setdefault(find_right_answer(tasks[number - 1]), "of another task")
                 for reply, kind in replies.items():
                     row = {
                         "id": f"{name}/{number}/{kind}",
                         "question": task["question"],
                         "answer": task["answer"],
+                        "metadata": task["metadata"],
                         "completion": f"<answer>{reply}</answer>",
                         "oracle": bool(dataset.score_answer(reply, task) == 1),
                     }
-                    print(json.dumps(row), file=output)
+                    print(json.dumps(row, default=str), file=output)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """`math`: checks whether a reply's final answer is the expected one.
 
 Plain texts are compared in this process (texts.py, words.py), and formulas by math-verify in the sandbox (inside.py).
-kinds.py decides which of the two an expected answer is.
+kinds.py decides which of the two an expected answer is. Rows of reasoning-gym go to its scorers (gym.py).
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import cache
 from importlib.metadata import PackageNotFoundError, version
 from typing import Any, NamedTuple
@@ -23,11 +24,11 @@ from haloforge.judge.answers.turns import remove_thoughts
 from haloforge.judge.sandbox import MIB, Limits
 from haloforge.judge.verifiers.base import Verifier, classify_ending, format_reasons, make_printable
 from haloforge.judge.verifiers.limits import compute_wall_limit_s, retry_if_idle
-from haloforge.judge.verifiers.mathematics import kinds, texts, words
+from haloforge.judge.verifiers.mathematics import gym, kinds, texts, words
 from haloforge.judge.verifiers.mathematics.differences import differs_plainly
 
 _INSIDE = f"{__name__}.inside"
-_PACKAGES = ("math-verify", "latex2sympy2_extended", "sympy")
+_PACKAGES = ("math-verify", "latex2sympy2_extended", "sympy", gym.PACKAGE)
 MAX_ANSWER_CHARACTERS = 2000
 """How many characters are read from the end of a text that marks no final answer."""
 _WHOLE_NUMBER = re.compile(r"-?[0-9]{1,30}")
@@ -50,12 +51,14 @@ class MathVerifier(Verifier):
     name = "math"
 
     def check(self, prompts: Sequence[Task]) -> None:
-        """Raises BadInput if an expected formula is broken, MissingTool without math-verify."""
+        """Raises BadInput if an expected formula is broken, MissingTool without math-verify or reasoning-gym."""
         reasons = {task.id: "has no expected answer" for task in prompts if not has_final_answer(task)}
         if reasons:
             raise BadInput(f"verifier math cannot judge {format_reasons(reasons)}; auto takes programs too")
 
-        formulas = [(task.id, formula) for task in prompts for formula in _list_formulas(task)]
+        gym.require_scorers(prompts)
+        compared = [task for task in prompts if not gym.needs_scorer(task)]
+        formulas = [(task.id, formula) for task in compared for formula in _list_formulas(task)]
         if formulas:
             _find_flavour()
         broken = {name: repr(formula) for name, formula in formulas if _has_unpaired_brace(formula)}
@@ -72,10 +75,17 @@ class MathVerifier(Verifier):
         task = answer.task
         if task.solution is None or not has_final_answer(task):
             return VerifyResult(False, None, "the task has no expected answer to compare with", status=r.UNKNOWN)
-        final, (is_right, cpu_s, remark) = self._compare(answer, task.solution.answers)
+        gym.require_scorers([task])
+
+        scored = self._score(answer, task.solution.answers) if gym.has_scorer(task) else None
+        if scored is None and gym.needs_scorer(task):
+            reason = f"the scorer of {gym.PACKAGE} rejects the row's own answer, so its metadata does not fit"
+            return VerifyResult(False, None, reason, status=r.UNKNOWN)
+        final, (is_right, cpu_s, remark) = scored or self._compare(answer, task.solution.answers)
 
         expected_text = " or ".join(quote_text(make_printable(expected, 80)) for expected in task.solution.answers[:3])
-        difference = f"the answer is {quote_text(make_printable(final, 80))}; right is {expected_text}{remark}"
+        wanted = f"{gym.PACKAGE}'s scorer rejects it" if gym.needs_scorer(task) else f"right is {expected_text}"
+        difference = f"the answer is {quote_text(make_printable(final, 80))}; {wanted}{remark}"
         reply = answer.text if answer.as_it_stands else remove_thoughts(answer.text)
         return VerifyResult(
             success=is_right,
@@ -90,6 +100,27 @@ class MathVerifier(Verifier):
             trust="output",
             code=" ".join(reply.split()),
         )
+
+    def _score(self, answer: Answer, accepted: Sequence[str]) -> tuple[str, _Comparison] | None:
+        """Like `_compare`, by reasoning-gym's scorer. Return None if that does not even accept the expected answer."""
+        readings = gym.list_readings(answer)
+        request = gym.format_request(answer.task, readings)
+        limits = self._make_limits(answer.task.time_limit_s or max(self.cpu_s, gym.MIN_CPU_S))
+        with self.box({}, limits, flavour=gym.find_flavour()) as opened:
+            outcome = retry_if_idle(lambda: opened.call(f"{gym.INSIDE}:score", request))
+        if not outcome.stdout.startswith(b"True\n"):
+            return None
+
+        # A scorer reads only a bare number, and a reply may have it in a sentence.
+        is_right = outcome.stdout == b"True\nTrue\n"
+        if not is_right and _WHOLE_NUMBER.fullmatch(accepted[0]) and not gym.needs_scorer(answer.task):
+            return self._compare(answer, accepted)
+
+        remark = "" if outcome.ok else f" (scoring it {classify_ending(outcome, limits)[1]})"
+        return next(iter(readings), ""), _Comparison(is_right, outcome.cpu_s, remark)
+
+    def _make_limits(self, cpu_s: float) -> Limits:
+        return Limits(cpu_s=cpu_s, wall_s=compute_wall_limit_s(cpu_s), memory_bytes=max(self.memory_mb, 256) * MIB)
 
     def _compare(self, answer: Answer, accepted: Sequence[str]) -> tuple[str, _Comparison]:
         """Return the model's final answer, and whether it is one of the accepted ones."""
@@ -144,7 +175,7 @@ class MathVerifier(Verifier):
         return final, self._compare_in_sandbox(request, task.time_limit_s or self.cpu_s)
 
     def _compare_in_sandbox(self, request: Mapping[str, Any], cpu_s: float) -> _Comparison:
-        limits = Limits(cpu_s=cpu_s, wall_s=compute_wall_limit_s(cpu_s), memory_bytes=max(self.memory_mb, 256) * MIB)
+        limits = self._make_limits(cpu_s)
         with self.box({}, limits, flavour=_find_flavour()) as opened:
             outcome = retry_if_idle(lambda: opened.call(f"{_INSIDE}:compare", json.dumps(request).encode()))
         if not outcome.ok:
@@ -188,7 +219,8 @@ def _find_flavour() -> sandbox.Flavour:
 
 @cache
 def _read_versions() -> dict[str, str]:
-    try:
-        return {name: version(name) for name in _PACKAGES}
-    except PackageNotFoundError:
-        return {}
+    versions = {}
+    for name in _PACKAGES:
+        with suppress(PackageNotFoundError):
+            versions[name] = version(name)
+    return versions

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Hashable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from contextlib import chdir, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -11,11 +11,12 @@ from pathlib import Path
 from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.files import RowFile
 from haloforge.core.records import Task, VerifiedSample
 from haloforge.core.sealing import unseal_secrets
 from haloforge.data.grouping import name_groups
 from haloforge.jobs.preparation.lengths import fit_to_context
-from haloforge.jobs.preparation.split import add_test_set
+from haloforge.jobs.preparation.split import add_test_set, separate_validation
 from haloforge.jobs.preparation.tasks import keep_stored_prompts, read_all_tasks, read_tasks_for
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
@@ -23,7 +24,7 @@ from haloforge.model.metadata import read_json_object
 from haloforge.model.project_form import apply_form, decide_form
 from haloforge.model.prompt_format import inherit_prompt_format, read_prompt_format, was_trained
 from haloforge.run.folders.output import CONFIG_FILE
-from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
+from haloforge.run.folders.run import STATISTICS_FILE, VALIDATION_SET, RunFolder
 from haloforge.run.folders.sft import STATISTICS
 from haloforge.run.folders.statistics import Checkpoint, get_provenance, get_split
 from haloforge.run.provenance import find_changed_scoring
@@ -35,6 +36,9 @@ from haloforge.stats.interval import estimate_mean
 from haloforge.stats.outcomes import Outcome
 
 log = logging.getLogger("haloforge")
+
+_ListRows = Callable[[Checkpoint], list[RowFile]]
+"""Returns the files of a checkpoint's samples and verdicts."""
 
 
 @dataclass(frozen=True)
@@ -55,6 +59,10 @@ class ExportSource:
     """The trained model's outcomes before the export, if the tasks are its run's."""
     floor: float | None = None
     """With those outcomes, the reward that the run counts for an abstention."""
+    baseline: float | None = None
+    """The solve rate on `tasks` before training, if it is known."""
+    validation: ExportSource | None = None
+    """The same model with its run's validation tasks, which may be none. None if the tasks are not a run's."""
 
     @property
     def has_learnt_conversations(self) -> bool:
@@ -100,7 +108,8 @@ def find_source(name: str, prompts: str | None, max_tasks: int, config: RaftConf
 
 def _decide_form(source: ExportSource) -> ExportSource:
     config = decide_form(source.config, source.start, any(task.place for task in source.tasks.values()))
-    return replace(source, config=config, tasks=apply_form(source.tasks, config))
+    validation = source.validation and _decide_form(source.validation)
+    return replace(source, config=config, tasks=apply_form(source.tasks, config), validation=validation)
 
 
 def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource:
@@ -137,31 +146,44 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
         raise BadInput(f"{e}. The run's tasks measure the export: name others with --prompts, or add --no-check") from e
     split = get_split(run.statistics)
     held_out = add_test_set(split, own_tasks, named_sets)
-    if not held_out:
-        return source
-
-    set_name = next(iter(held_out))
-    tasks = keep_stored_prompts(_take_first(held_out[set_name], max_tasks), identity)
-    groups = split["groups"].get(set_name, {})
+    _, validation_tasks = separate_validation(split, own_tasks, held_out)
     if changes:
         log.warning("the export is not compared with the run's scores, because %s since the run", changes.describe())
-        return replace(source, tasks=tasks, groups=groups)
 
-    # Keep only the tasks that the selected checkpoint answered, so that both rates cover the same tasks.
-    verified = [answer for answer in _greedy_answers(run) if answer.sample.prompt_id in tasks]
-    answered_ids = {answer.sample.prompt_id for answer in verified}
-    tasks = {id_: task for id_, task in tasks.items() if id_ in answered_ids}
+    def add_tasks(set_name: str, members: Mapping[str, Task], list_rows: _ListRows) -> ExportSource:
+        tasks = keep_stored_prompts(_take_first(members, max_tasks), identity)
+        with_tasks = replace(source, tasks=tasks, groups=split["groups"].get(set_name, {}))
+        return with_tasks if changes else _add_scores(with_tasks, run.best, list_rows)
 
-    _, start_verdicts = run.evaluation_rows(Checkpoint(0))
+    validation = add_tasks(split["validation_set"] or VALIDATION_SET, validation_tasks, run.validation_rows)
+    if held_out:
+        set_name = next(iter(held_out))
+        source = add_tasks(set_name, held_out[set_name], run.evaluation_rows)
+    return replace(source, validation=validation)
+
+
+def _add_scores(source: ExportSource, selected: Checkpoint, list_rows: _ListRows) -> ExportSource:
+    """Add the run's scores of the selected checkpoint and of the base model.
+
+    Only the tasks that the selected checkpoint answered are kept, so that all rates cover the same tasks.
+    """
+    _, start_verdicts = list_rows(Checkpoint(0))
     floor = read_floor(start_verdicts)
-    outcomes = metrics.collect_outcomes(settle_abstentions(verified, tasks, floor), tasks, groups)
+
+    def read_answers(checkpoint: Checkpoint, tasks: Mapping[str, Task]) -> list[VerifiedSample]:
+        answers = RolloutRows(*list_rows(checkpoint)).select()
+        greedy = [answer for answer in answers if answer.sample.temperature == 0 and answer.sample.prompt_id in tasks]
+        return settle_abstentions(greedy, tasks, floor)
+
+    verified = read_answers(selected, source.tasks)
+    answered_ids = {answer.sample.prompt_id for answer in verified}
+    tasks = {id_: task for id_, task in source.tasks.items() if id_ in answered_ids}
+
+    outcomes = metrics.collect_outcomes(verified, tasks, source.groups)
+    start_outcomes = metrics.collect_outcomes(read_answers(Checkpoint(0), tasks), tasks, source.groups)
     greedy = estimate_mean(outcomes.values()).mean if outcomes else None
-    return replace(source, tasks=tasks, greedy=greedy, groups=groups, outcomes=outcomes, floor=floor)
-
-
-def _greedy_answers(run: RunFolder) -> list[VerifiedSample]:
-    answers = RolloutRows(*run.evaluation_rows(run.best)).select()
-    return [answer for answer in answers if answer.sample.temperature == 0]
+    baseline = estimate_mean(start_outcomes.values()).mean if start_outcomes else None
+    return replace(source, tasks=tasks, greedy=greedy, baseline=baseline, outcomes=outcomes, floor=floor)
 
 
 def _take_first(tasks: Mapping[str, Task], max_tasks: int) -> dict[str, Task]:

@@ -22,7 +22,7 @@ from haloforge.judge.sandbox.flavours import Flavour
 from haloforge.judge.sandbox.limits import VIOLATION, WALL_LIMIT, Limits, Outcome, Surroundings, list_rlimits
 from haloforge.judge.sandbox.protocol import BY_US, ENDINGS, NS, REPORT_FORMAT, UP, pack_message
 from haloforge.judge.sandbox.stopwatch import UNMETERED_FACTOR
-from haloforge.judge.sandbox.waiting import MAX_SLOWDOWN, raise_if_crowded, wait_for_reply
+from haloforge.judge.sandbox.waiting import MAX_SLOWDOWN, raise_if_crowded, wait_for_reply, wait_unless_idle
 
 GRACE_S = 30.0
 """Extra seconds to wait for process 1, which needs a CPU too."""
@@ -218,6 +218,28 @@ class Sandbox:
             ended_by=ENDINGS[ending],
             level=self.level,
         )
+
+    def finish_with(self, partner: Sandbox, idle_s: float, longest_s: float) -> tuple[Outcome, Outcome]:
+        """Wait for the runs of two sandboxes that take turns, and return this one's outcome and the partner's.
+
+        Each sleeps while the other works or waits for a CPU, so only the time in which both sleep counts towards
+        `idle_s`. `longest_s` is the longest wait on a crowded machine; the runs' own `wall_s` must be longer still.
+        """
+        outcomes = []
+        is_idle = False
+        for box in (self, partner):
+            assert box._current_run is not None, "finish_with() without begin()"
+            start, _ = box._current_run
+            if box._control is not None and not is_idle:
+                is_idle = not wait_unless_idle(box._control.fileno(), (self._pid, partner._pid), idle_s, longest_s)
+
+            if is_idle:
+                box._current_run = None
+                box.empty = False
+                outcomes.append(box._lost(WALL_LIMIT, time.monotonic() - start))
+            else:
+                outcomes.append(box.finish())
+        return outcomes[0], outcomes[1]
 
     def start(self, argv: Sequence[str], limits: Limits) -> None:
         """Start a command that answers `ask` until the sandbox is closed. Its stdin and stdout are one socket."""

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 
 from haloforge.core.errors import SandboxFault
 from haloforge.judge.sandbox.scratch import list_descendants
-from haloforge.judge.sandbox.stopwatch import Stopwatch, measure_processes
+from haloforge.judge.sandbox.stopwatch import UNMETERED_FACTOR, Stopwatch, measure_processes
 
 MAX_SLOWDOWN = 60
 """A wait ends after this multiple of its time limit. 40 busy processes on two cores slow a program down 21 times."""
@@ -49,6 +49,27 @@ def wait_for_reply(fds: Sequence[int], pid: int, limit_s: float) -> list[int]:
             raise_if_crowded(waited_s)
             return []
     return [fd for fd, _ in events]
+
+
+def wait_unless_idle(fd: int, sandbox_pids: Sequence[int], idle_s: float, longest_s: float) -> bool:
+    """Wait until `fd` is readable. Return False once the runs of all these sandboxes have together slept for `idle_s`.
+
+    Raises:
+        SandboxFault: the machine is too crowded for the runs to end within `longest_s`.
+    """
+    start = time.monotonic()
+    poller = select.poll()
+    poller.register(fd, select.POLLIN)
+
+    stopwatch = Stopwatch(_PAUSE_S)
+    while not poller.poll(_PAUSE_S * 1000):
+        stopwatch.look([run_pid for pid in sandbox_pids for run_pid in list_descendants(pid)])
+        if stopwatch.idle_s >= idle_s or stopwatch.unmetered_s >= UNMETERED_FACTOR * idle_s:
+            return False
+        if time.monotonic() - start >= longest_s:
+            raise_if_crowded(longest_s)
+            return False
+    return True
 
 
 def raise_if_crowded(waited_s: float) -> None:

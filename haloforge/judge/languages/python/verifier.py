@@ -61,6 +61,7 @@ from haloforge.judge.languages.python.shared_state import explain_shared_state
 from haloforge.judge.languages.python.wire import parse_short_int
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.sandbox import MIB, Flavour, Limits
+from haloforge.judge.sandbox.waiting import MAX_SLOWDOWN
 from haloforge.judge.tasks.bad_rows import EarlyNotice
 from haloforge.judge.tasks.compare import find_rule
 from haloforge.judge.tasks.files import log_progress
@@ -435,12 +436,15 @@ class PythonTests(Verifier):
         limits = self._limits(cpu_s, task)
         tests_cpu_s = max(cpu_s, self.reference_multiple * mode.tests_s) + _TESTS_SPARE_CPU_S
 
-        # Each side waits while the other works, so its wall-clock limit includes the other's time.
-        answers_limits = replace(limits, wall_s=limits.wall_s + tests_cpu_s)
         tests_limits = replace(
-            limits, cpu_s=tests_cpu_s, wall_s=5 * answers_limits.wall_s + 10, processes=64,
+            limits, cpu_s=tests_cpu_s, wall_s=limits.wall_s + tests_cpu_s, processes=64,
             memory_bytes=max(_TESTS_MEMORY_MB * MIB, limits.memory_bytes), output_bytes=_MAX_REPORT_BYTES,
         )  # fmt: skip
+        answers_limits = replace(limits, wall_s=tests_limits.wall_s)
+
+        # Each side sleeps while the other works or waits for a CPU. So `finish_with` applies the idle limit to both
+        # together, and the sandboxes' own clocks must not end them before.
+        longest_s = MAX_SLOWDOWN * (cpu_s + tests_cpu_s) + tests_limits.wall_s
 
         tests_socket, answers_socket = socket.socketpair()
         names = {"modules": suite.modules, "path": suite.code_path}
@@ -448,7 +452,9 @@ class PythonTests(Verifier):
         with (
             tests_socket,
             answers_socket,
-            self.box(suite.beside, answers_limits, flavour=answers_flavour) as answers_box,
+            self.box(
+                suite.beside, replace(answers_limits, wall_s=2 * longest_s), flavour=answers_flavour
+            ) as answers_box,
             self._idle_sandboxes.borrow(
                 self.level, self.shown(), tests_flavour, once=may_run_answers_text
             ) as tests_box,
@@ -457,12 +463,15 @@ class PythonTests(Verifier):
                 f"{_PACKAGE}.solution_side:main", json.dumps({"code": code, **names}).encode(), channel=answers_socket
             )
             request = {"suite": suite.spec(), "files": suite.files, "expected": mode.kinds, "copied": copied}
-            tested = tests_box.call(
-                f"{_PACKAGE}.suites:split", json.dumps(request).encode(), tests_limits, channel=tests_socket
+            tests_box.begin(
+                f"{_PACKAGE}.suites:split",
+                json.dumps(request).encode(),
+                replace(tests_limits, wall_s=2 * longest_s),
+                channel=tests_socket,
             )
+            tested, answered = tests_box.finish_with(answers_box, tests_limits.wall_s, longest_s)
             if tested.ended_by == sandbox.VIOLATION and not tests_box.lives:
                 raise SandboxFault("the sandbox of the tests died; the answer cannot have caused this")
-            answered = answers_box.finish()
             run = judge_two_sandboxes(tested, answered, mode, answers_limits, tests_limits)
         return replace(
             run, cpu_s=tested.cpu_s + answered.cpu_s, answers_cpu_s=answered.cpu_s, tests_cpu_s=tested.cpu_s,
@@ -481,7 +490,7 @@ class PythonTests(Verifier):
         files = {**suite.beside, **suite.files}
         with host_socket, sandbox_socket, self.box(files, limits, flavour=flavour) as shared_box:
             shared_box.begin(f"{_PACKAGE}.suites:in_process", json.dumps(argument).encode(), channel=sandbox_socket)
-            report = _exchange_suite(host_socket, nonce, suite, 5 * limits.wall_s + 10)
+            report = _exchange_suite(host_socket, nonce, suite, MAX_SLOWDOWN * limits.wall_s)
             outcome = shared_box.finish()
         run = judge_one_process(outcome, report, mode, limits)
         return replace(

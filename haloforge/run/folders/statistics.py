@@ -61,8 +61,6 @@ class Evaluation(TypedDict, total=False):
     """The greedy share with the few-shot context before each prompt; cycle 0 only."""
     temperatures: dict[str, float]
     """The share of solved samples at other temperatures, such as "0.3"; cycle 0 only."""
-    refused: dict[str, int]
-    """See `CycleEntry.refused`."""
 
 
 class SyncRecord(TypedDict):
@@ -132,8 +130,6 @@ class CycleEntry(HeldOutFigures, EpisodeFigures, total=False):
     """Samples by the node that verified them; verdicts from the cache are left out."""
     levels: dict[str, int]
     """Samples by the sandbox's level."""
-    refused: dict[str, int]
-    """By prompt that no sample passed: the samples whose Python tests needed objects that cannot cross sandboxes."""
     finish_reasons: dict[str, int]
     """Samples by why they ended, such as stop or length."""
     prompts_solved: int

@@ -12,7 +12,7 @@ from typing import Literal
 from haloforge.config import RaftConfig
 from haloforge.core.records import COMPILED, INFRA_ERROR, UNKNOWN
 from haloforge.run.folders.run import TRAINING_FILES, RunFolder
-from haloforge.run.folders.statistics import REWARD, CycleEntry, UpdateEntry
+from haloforge.run.folders.statistics import REWARD, UpdateEntry
 from haloforge.run.reports import skip_reasons
 from haloforge.run.stock_programs import squeeze_program
 
@@ -75,12 +75,11 @@ def warn_of_unfinished_answers(cycle: int, config: RaftConfig, done: Sequence[Up
 def warn_of_trouble(folder: RunFolder, cycle: int) -> None:
     """Log a finished cycle's warnings, and record them in the statistics.
 
-    They cover many `unknown` verdicts, tests that need shared objects, programs that merely compile, and entropy that
-    has halved since the first training.
+    They cover many `unknown` verdicts, programs that merely compile, and entropy that has halved since the first
+    training.
     """
     warnings = [
         *_warn_of_unknown(folder, cycle),
-        *_warn_of_refused(folder.cycle(cycle)),
         *_warn_of_shrinking(folder, cycle),
         *_warn_of_low_entropy(folder, cycle),
     ]
@@ -137,16 +136,3 @@ def _measure_compiled(folder: RunFolder, cycle: int) -> float | None:
     rows = [row for row in folder.rows(cycle, "kept").read() if row["status"] == COMPILED]
     lengths = [len(squeeze_program(row["code"], (row.get("metadata") or {}).get("language"))) for row in rows]
     return statistics.median(lengths) if lengths else None
-
-
-def _warn_of_refused(entry: CycleEntry) -> Iterator[str]:
-    refused = entry.get("refused", {})
-    for figures in entry.get("eval", {}).values():
-        refused = refused | figures.get("refused", {})
-    if refused:
-        listed = ", ".join(f"{prompt_id} ({count} samples)" for prompt_id, count in list(refused.items())[:5])
-        yield (
-            f"no sample passed {len(refused)} prompts: their tests use objects that cannot cross between the two "
-            f"sandboxes: {listed}{', …' if len(refused) > 5 else ''}; give these rows a reference, or in_process: true "
-            "(docs/reference/languages.md#tests-that-need-more-than-plain-data)"
-        )

@@ -98,7 +98,6 @@ def tally_samples(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task])
         "statuses": _count(result.status for result in results),
         "verified_by": count_by_node(verified),
         "levels": _count(result.level for result in results),
-        "refused": count_refused(verified),
         "finish_reasons": _count(judged.sample.finish_reason for judged in verified),
         "prompts_solved": len({judged.sample.prompt_id for judged in good}),
         "distinct_solutions": len(drop_duplicates(good)),
@@ -171,16 +170,6 @@ def find_commonest_reason(verified: Sequence[VerifiedSample]) -> str:
     return reasons.most_common(1)[0][0] if reasons else ""
 
 
-def count_refused(verified: Sequence[VerifiedSample]) -> dict[str, int]:
-    """Count, by prompt, the samples whose Python tests needed objects that cannot cross between the two sandboxes.
-
-    The largest count comes first. Prompts that some sample passes are left out, because there the samples are at fault.
-    """
-    passed = {judged.sample.prompt_id for judged in verified if judged.result.success}
-    counts = Counter(judged.sample.prompt_id for judged in verified if judged.result.metadata.get("refused"))
-    return {prompt_id: count for prompt_id, count in counts.most_common() if prompt_id not in passed}
-
-
 def count_by_node(verified: Sequence[VerifiedSample]) -> dict[str, int]:
     """Count the samples by the node that verified them, leaving out verdicts from the cache."""
     return _count(judged.result.metadata.get("node") for judged in verified if not judged.result.cached)
@@ -229,9 +218,6 @@ def summarise_evaluation(
 
     if other_temperatures:
         result["temperatures"] = other_temperatures
-    refused = count_refused(verified)
-    if refused:
-        result["refused"] = refused
     return result
 
 

@@ -23,7 +23,7 @@ from haloforge.progress.stages import Stage
 from haloforge.run.folders.run import make_sample_row, make_verdict_row, parse_sample_row, parse_verdict_row
 from haloforge.run.rollout.verified import is_solved, sort_by_prompt
 
-COUNTED_METADATA = ("node", "refused", "check_only")
+COUNTED_METADATA = ("node", "check_only")
 """The keys of a verdict's metadata that statistics read."""
 
 

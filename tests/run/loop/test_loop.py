@@ -53,7 +53,7 @@ def test_the_statistics_have_the_documented_keys_and_no_others(tmp_path):
         assert set(entry) | rare | EpisodeFigures.__optional_keys__ == CycleEntry.__optional_keys__
         assert set(entry["seconds"]) | {"validate"} == StageSeconds.__optional_keys__
         assert set(entry["swap"]) == SyncRecord.__required_keys__
-        absent = {"unscored", "temperatures", "refused", "greedy_with_help", "greedy_lenient"}
+        absent = {"unscored", "temperatures", "greedy_with_help", "greedy_lenient"}
         assert set(entry["eval"]["seen"]) | absent == Evaluation.__optional_keys__
 
 
@@ -492,23 +492,6 @@ def test_many_samples_without_a_verdict_are_warned_of_with_the_commonest_reason(
     )
     assert warnings == ([wanted + f"({3 * len(undecided)}): it broke"] if told else [])
     assert (wanted in caplog.text) == told
-
-
-def test_prompts_whose_tests_want_more_than_plain_data_are_counted_and_named(tmp_path, caplog):
-    class Refusing(FakeVerifier):
-        async def verify(self, sample, prompt):
-            if sample.prompt_id not in "abc" or sample.id == "1/c/0":
-                return await super().verify(sample, prompt)
-            refused = {"refused": True} if sample.prompt_id != "b" or sample.index else {}
-            return VerifyResult(False, 0.0, "the tests use 'len' …", metadata=refused, code=sample.text)
-
-    generator = FakeGenerator(lambda request, n: f"good {request.id}")
-    statistics = play(make_run(tmp_path / "run", generator, verifier=Refusing(), num_cycles=1, held_out={}))
-    assert statistics["cycles"][1]["refused"] == {"a": 4, "b": 3}, "some sample passed c"
-    (warning,) = statistics["cycles"][1]["warnings"]
-    assert "no sample passed 2 prompts: their tests use objects that cannot cross" in warning
-    assert "a (4 samples), b (3 samples); give these rows a reference, or in_process: true" in warning
-    assert warning in caplog.text
 
 
 def test_min_samples_never_trains_on_what_is_not_eligible(tmp_path, caplog):

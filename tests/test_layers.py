@@ -28,6 +28,7 @@ PARTS = {
         "folders",
         "rollout",
         "reports",
+        "stock_programs",
         "eligibility",
         "objectives",
         "loop",

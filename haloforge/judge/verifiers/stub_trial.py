@@ -70,10 +70,10 @@ class StubTrial:
             return {task.id: f"it has {reason}" for task, reason in found if reason}
 
     def confirm(self, task: Task, result: VerifyResult) -> VerifyResult:
-        """Return the verdict, or `unknown` if the tests pass no answer. Failures would then only lower a score."""
+        """Return the verdict, or `unknown` if the tests cannot fail. Only a failure that they did report stays."""
         language = result.metadata.get("language", "")
         stubbing = find_stubbing(language)
-        if result.status in (*r.UNDECIDED, r.NO_CODE) or not stubbing or not has_test_code(task):
+        if result.status in (*r.UNDECIDED, r.NO_CODE, r.TESTS_FAILED) or not stubbing or not has_test_code(task):
             return result
 
         reason = self.explain_unusable(task, language)

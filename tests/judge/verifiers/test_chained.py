@@ -200,7 +200,7 @@ def test_a_class_is_found_by_its_path_and_gets_only_what_it_takes(tmp_path, monk
 SLOW = '#include <stdio.h>\n#include <time.h>\nint main(void) { while (clock() < CLOCKS_PER_SEC / 2); puts("7"); }\n'
 
 
-def test_a_reference_solution_sets_the_cpu_limit_where_the_task_has_none(caplog):
+def test_a_reference_solution_sets_the_cpu_limit_where_the_task_has_none():
     gcc = GCCVerifier(max_workers=1, cpu_s=0.2, reference_multiple=4.0, reference_floor_s=5.0)
     assert gcc.verify(SLOW, SEVEN).status == "timeout"
     task = Task("q", "print 7", language="c", cases=SEVEN.cases, reference=RIGHT)
@@ -213,9 +213,8 @@ def test_a_reference_solution_sets_the_cpu_limit_where_the_task_has_none(caplog)
     assert limit["s"] == max(5.0, 4 * limit["reference_s"])
     assert limit["reference_s"] > 0.2
     wrong = Task("s", "print 7", language="c", cases=SEVEN.cases, reference=WRONG)
-    assert "cpu_limit" not in gcc.verify(RIGHT, wrong).metadata
-    assert "reference solution does not pass (wrong_answer: " in caplog.text
-    named = Task("t", "print 7", language="c", cases=SEVEN.cases, reference=SLOW, time_limit_s=0.2)
+    assert "reference solution that fails its own tests (wrong_answer: " in gcc.verify(RIGHT, wrong).details
+    named = Task("t", "print 7", language="c", cases=SEVEN.cases, reference=RIGHT, time_limit_s=0.2)
     assert gcc.verify(SLOW, named).status == "timeout"
 
 

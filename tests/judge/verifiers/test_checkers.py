@@ -15,6 +15,8 @@ from haloforge.judge import sandbox
 from haloforge.judge.sandbox import LANDLOCK, NS
 from haloforge.judge.verifiers import ExecutionVerifier, GCCVerifier, check_ready, checkers
 
+ONLY_X = "import sys\nif open(sys.argv[3]).read() != 'x': sys.exit(print(0))\n"
+"""The start of a checker in open-r1's protocol."""
 PRINT = '#include <stdio.h>\nint main(void) {{ fputs("{}", stdout); return 0; }}\n'
 # Accepts any two numbers with the sum that the input names; the answer must be one such pair.
 SUM_C = """
@@ -125,7 +127,9 @@ def test_each_case_is_checked_and_the_first_wrong_one_named(gcc):
 
 
 def points(code, text, full=None, protocol="testlib"):
-    code = f'#include <stdio.h>\nint main(void) {{ fputs("{text}", stderr); return {code}; }}'
+    """Return a checker that gives the output "x" this exit code and message, and rejects any other."""
+    rejects_others = "if (fgetc(fopen(words[2], \"r\")) != 'x') return 1;"
+    code = f'#include <stdio.h>\nint main(int n, char **words) {{ {rejects_others} fputs("{text}", stderr); return {code}; }}'
     return Checker("c", code, protocol, full)
 
 
@@ -141,7 +145,7 @@ def points(code, text, full=None, protocol="testlib"):
         (points(0, "partially correct (0) nothing"), "wrong_answer", 0.0),
         (points(7, "partially correct (7) some"), "wrong_answer", 7.0),
         (Checker("python", "print(0.25)", "open-r1"), "wrong_answer", 0.25),
-        (Checker("python", "print('1.0')", "open-r1"), "passed", None),
+        (Checker("python", ONLY_X + "print('1.0')", "open-r1"), "passed", None),
     ],
 )
 def test_less_than_the_full_score_is_a_wrong_answer_with_its_score(gcc, checker, status, score):
@@ -232,7 +236,7 @@ def test_words_that_a_checker_might_say_fool_it_not(gcc, printed):
 
 def test_an_output_that_breaks_a_checker_which_takes_the_expected_one_is_a_wrong_answer(gcc):
     fragile = '#include <stdio.h>\nint main(int n, char **a) { char b[16]; FILE *f = fopen(a[2], "r"); '
-    fragile += "if (fread(b, 1, 9999999, f) > 16) __builtin_trap(); return 0; }"
+    fragile += "if (fread(b, 1, 9999999, f) > 16) __builtin_trap(); return b[0] == '?'; }"
     long = "#include <stdio.h>\nint main(void) { for (int i = 0; i < 9999; i++) putchar(65); }"
     result = gcc.verify(long, task(Checker("c", fragile, "testlib")))
     assert (result.status, result.reward) == ("wrong_answer", 0.7)
@@ -301,7 +305,7 @@ def test_the_samples_box_holds_neither_checker_nor_expected_output(
 
 def test_one_checks_files_are_not_in_the_next_ones_box(gcc):
     code = "import os\nfound = os.path.exists('seen')\nopen('seen', 'w').close()\nprint(0 if found else 1)"
-    result = gcc.verify(PRINT.format("x"), task(Checker("python", code, "open-r1"), *[Case("", "")] * 3))
+    result = gcc.verify(PRINT.format("x"), task(Checker("python", ONLY_X + code, "open-r1"), *[Case("", "")] * 3))
     assert result.status == "passed"
 
 
@@ -325,7 +329,7 @@ def test_a_checker_is_built_once_for_all_samples_and_threads(monkeypatch):
 
 def test_what_is_kept_has_a_bound_and_comes_back(gcc, monkeypatch):
     monkeypatch.setattr(checkers, "CHECKER_CACHE_BYTES", 1)
-    many = [Checker("python", f"print(1)  # {n}", "open-r1") for n in range(3)]
+    many = [Checker("python", f"{ONLY_X}print(1)  # {n}", "open-r1") for n in range(3)]
     for checker in [*many, *many]:
         assert said(gcc, checker, "x")[0] == "passed"
     assert len(checkers._built_checkers) == 1
@@ -393,7 +397,7 @@ def test_headers_are_found_in_mounted_folders(tmp_path):
     (tmp_path / "testlib.h").write_text("#define RIGHT 0\n")
     tmp_path.chmod(0o755)
     verifier = GCCVerifier(max_workers=1, mounts=[str(tmp_path)])
-    checker = Checker("cpp", '#include "testlib.h"\nint main() { return RIGHT; }', "testlib")
+    checker = Checker("cpp", '#include "testlib.h"\n' + points("RIGHT", "").code, "testlib")
     assert said(verifier, checker, "x") == ("passed", "1 of 1 cases")
     assert said(GCCVerifier(max_workers=1), checker, "x")[0] == "unknown"
 
@@ -423,7 +427,8 @@ def judged(mode, expected, printed, **fields):
 @pytest.mark.parametrize(
     ("mode", "expected", "printed", "status"),
     [
-        (None, "a b", "a\\nb", "passed"),
+        (None, "a b", "a  b", "passed"),
+        (None, "a b", "a\\nb", "wrong_answer"),
         ("exact", "a b", "a\\nb", "wrong_answer"),
         ("exact", "a b\n", "\\n a b", "passed"),
         ("contains", "two\n", "one two three", "passed"),

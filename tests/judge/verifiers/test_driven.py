@@ -200,7 +200,10 @@ def test_tests_that_no_driver_can_call_are_refused_before_a_run(every, language,
     needs(language)
     with pytest.raises(BadInput, match=r"prompt 'p', which has tests of an unsupported form: the tests"):
         every.check([Task("p", "p", language, tests=tests, tests_kind="append_main")])
-    every.check([Task("p", "p", name, tests=all_[0], tests_kind="append_main") for name, all_ in EXITS.items()])
+    tests_by_language = {name: all_[0].replace("CHECK", CHECK[name]) for name, all_ in EXITS.items()}
+    every.check(
+        [Task("p", "p", name, tests=tests, tests_kind="append_main") for name, tests in tests_by_language.items()]
+    )
 
 
 NAMED = {"c": "const char *name(void) { return W; }\n", "cpp": "const char *name() { return W; }\n"}

@@ -129,7 +129,7 @@ def test_tests_that_idled_get_their_second_look_although_their_harness_has_delet
     tests = 'require("assert").equal(add(1, 2), 3);'
     adding = parse_task({"prompt": "Add.", "language": "javascript", "tests": tests})
     result = get_verifier("node", max_workers=1).verify("function add(a, b) { return a + b; }", adding)
-    assert (result.status, len(runs), "ended_by" in result.metadata) == ("passed", 2, False)
+    assert (result.status, len(runs), "ended_by" in result.metadata) == ("passed", 3, False)  # the third is a stub's
 
 
 def test_without_cases_a_program_is_only_built(gcc):

@@ -32,7 +32,7 @@ _make_record = partial(
     Stubbing,
     find_functions=_find_functions,
     no_body=_NO_BODY,
-    crash=r"SIG(?:SEGV|BUS|FPE|ILL)|std::(?:out_of_range|bad_\w+|length_error)|free\(\)|munmap_chunk",
+    crash=r"SIG(?:SEGV|BUS|FPE)|std::(?:out_of_range|bad_\w+|length_error)|free\(\)|munmap_chunk",
     ways_to_fail=r"(?i:assert)|\b(?:throw|abort|terminate|raise|__builtin_trap)\b|(?i:exit)\s*\((?!\s*(?:0|EXIT_SUCCESS)\s*\))"
     r"|\bmain\s*\([\s\S]*\breturn\b(?!\s*\(?\s*(?:0|EXIT_SUCCESS)?\s*\)?\s*;)"
     r"|\b[A-Z_]*(?:CHECK|REQUIRE|EXPECT|FAIL)\w*\s*\(|#\s*include",  # a library may exit by itself

@@ -119,7 +119,7 @@ def test_tests_beside_the_answer_are_counted(go):
 )  # fmt: skip
 def test_a_test_ends_as_under_go_test(go, body, passed):
     tests = f'package sol\n\nimport "testing"\n\nfunc TestOne(t *testing.T) {{ {body} }}\n'
-    tests += "func TestTwo(t *testing.T) { Add(1, 1) }\n"
+    tests += "func TestTwo(t *testing.T) { if Add(1, 2) != 3 { t.Fail() } }\n"
     result = judged(go, f"package sol\n\n{WORKED}", tests)
     assert result.status == ("passed" if passed else "tests_failed"), result
 

@@ -424,7 +424,10 @@ def test_in_one_process_the_tests_and_the_task_may_have_wildcards(python):
     for tests in (f"{own}assert f('a.txt') == Whatever()", "from unittest.mock import ANY\nassert f('a.txt') == ANY"):
         assert judge(python, COUNT, f"{FILE}{tests}\nassert f('a.txt') == 1").status == "passed"
     for fields in ({"in_process": True}, {"reference": own}):
-        assert judge(python, own, "assert Whatever() == 1\nassert 'Whatever' in repr(Whatever())", **fields).status == "passed"
+        assert (
+            judge(python, own, "assert Whatever() == 1\nassert 'Whatever' in repr(Whatever())", **fields).status
+            == "passed"
+        )
 
 
 @pytest.mark.long

@@ -41,8 +41,8 @@ def collect_settings(
                 raise BadInput(f"{key} is given by {option} and by an option of its own; leave one of them out")
             if not isinstance(earlier, int | float):
                 raise BadInput(
-                    f"{option} gives {earlier_key} twice; give it once. Several values go into one list, [a, b], and "
-                    "several files into a folder or a pattern"
+                    f"{option} gives {earlier_key} twice; give it once. If it takes several values, write them as one "
+                    "list, [a, b]; if it takes several files, name their folder or a pattern"
                 )
             logging.getLogger("haloforge").warning("%s %s replaces the earlier %s=%s", option, text, key, earlier)
         settings[key] = value

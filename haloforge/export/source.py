@@ -14,7 +14,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
 from haloforge.core.records import Task, VerifiedSample
 from haloforge.core.sealing import unseal_secrets
-from haloforge.data.grouping import name_groups
+from haloforge.data.grouping import take_with_groups
 from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.split import add_test_set, separate_validation
 from haloforge.jobs.preparation.tasks import keep_stored_prompts, read_all_tasks, read_tasks_for
@@ -101,9 +101,9 @@ def find_source(name: str, prompts: str | None, max_tasks: int, config: RaftConf
 
     start = resolve_start_point(find_model(name))
     config = inherit_prompt_format(config or RaftConfig(), start)
-    tasks = _take_first(read_tasks_for(config, prompts, limit=max_tasks or 1), max_tasks) if prompts else {}
+    tasks, groups = _read_named_tasks(config, prompts, max_tasks) if prompts else ({}, {})
     config = fit_to_context(config, start.base_dir) if tasks else config
-    return _decide_form(ExportSource(start, folder.name or "model", config, tasks, groups=name_groups(tasks)))
+    return _decide_form(ExportSource(start, folder.name or "model", config, tasks, groups=groups))
 
 
 def _decide_form(source: ExportSource) -> ExportSource:
@@ -127,8 +127,8 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
     source = ExportSource(start, folder.name, config, run=run)
 
     if prompts:
-        tasks = _take_first(read_tasks_for(config, prompts, limit=max_tasks or 1), max_tasks)
-        return replace(source, tasks=tasks, groups=name_groups(tasks))
+        tasks, groups = _read_named_tasks(config, prompts, max_tasks)
+        return replace(source, tasks=tasks, groups=groups)
     if not max_tasks:
         return source
     if config.episodes.has_tools:
@@ -184,6 +184,12 @@ def _add_scores(source: ExportSource, selected: Checkpoint, list_rows: _ListRows
     greedy = estimate_mean(outcomes.values()).mean if outcomes else None
     baseline = estimate_mean(start_outcomes.values()).mean if start_outcomes else None
     return replace(source, tasks=tasks, greedy=greedy, baseline=baseline, outcomes=outcomes, floor=floor)
+
+
+def _read_named_tasks(config: RaftConfig, name: str, max_tasks: int) -> tuple[dict[str, Task], dict[str, str]]:
+    """Return the first tasks of a source, and their groups."""
+    tasks = read_tasks_for(config, name, limit=max_tasks or 1)
+    return take_with_groups(map(name_function, tasks.values()), max_tasks)
 
 
 def _take_first(tasks: Mapping[str, Task], max_tasks: int) -> dict[str, Task]:

@@ -31,7 +31,7 @@ _IDLE = re.compile(
     r"|(?:todo|unimplemented)!\(0?\)|raise NotImplementedError\b.*|[\w.:]*(?:sync_with_stdio|\.tie)\(\w*\)"
 )
 """Matches a statement without an effect. Texts stand as 0 in it."""
-_VARIABLE = re.compile(rf"(?!return\b)(?:[\w:]+\** \**)+\w+(?: ?= ?{_CONSTANT})?")
+_VARIABLE = re.compile(rf"(?!return\b)(?:[a-zA-Z_][\w:]*\** \**)+[a-zA-Z_]\w*(?: ?= ?{_CONSTANT})?")
 
 
 def find_stock_programs(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> dict[str, str]:

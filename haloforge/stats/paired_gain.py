@@ -126,7 +126,7 @@ def bound_gain(scores: Scores, baseline: Scores, groups: Groups, largest_change:
     return find_end(-largest_change), find_end(largest_change)
 
 
-def _find_correction(changes: Scores) -> float:
+def _find_correction(changes: NDArray[np.number]) -> float:
     """Return the smallest change. The total moves in such steps, which would make luck look significant."""
     steps = np.abs(changes[np.abs(changes) > ROUNDING])
     return float(steps.min()) if steps.size else 0.0

@@ -14,6 +14,7 @@ from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.answers.final_answer import find_final_answer, list_boxes
 from haloforge.judge.tasks import fields
 from haloforge.judge.tasks.files import Row, parse_structure, shorten
+from haloforge.judge.tasks.gym_rows import has_gym_scorer, parse_gym_solution
 
 _log = logging.getLogger(__name__)
 
@@ -62,6 +63,9 @@ def find_answer_field(row: Row) -> str:
     if kind not in (None, "", "answers") or has_code_fields or _names_language(row):
         return ""
 
+    if has_gym_scorer(row):  # it may have no expected answer, or one that looks like code
+        return next((name for name in ANSWER_FIELDS if name in row), "answer")
+
     for name in ANSWER_FIELDS:
         if _has_value(row, name):
             return name if kind or read_answers(row[name]) else ""
@@ -91,6 +95,9 @@ def _has_value(row: Row, name: str) -> bool:
 
 def parse_solution(row: Row, name: str, question: str = "") -> Solution:
     """Parse the expected answer. Raises BadInput, also for a placeholder like N/A, or an ambiguous value like 2,5."""
+    if has_gym_scorer(row):
+        return parse_gym_solution(row, name)
+
     value = row[name]
     if name != "answers":
         _check_list(name, value, question)

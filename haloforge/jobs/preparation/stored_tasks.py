@@ -59,8 +59,8 @@ class StoredTasks:
 
 
 def _list_reworded(prompts: Mapping[str, str], tasks: Mapping[str, Task]) -> list[str]:
-    """Return the questions that differ from the stored ones."""
-    questions = {id_: _find_question(task.text) for id_, task in tasks.items()}
+    """Return the questions that differ from the stored ones. A mined task's id says what it asks for."""
+    questions = {id_: _find_question(task.text) for id_, task in tasks.items() if not task.place}
     return [question for id_, question in questions.items() if question != _find_question(prompts[id_])]
 
 

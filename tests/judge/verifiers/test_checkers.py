@@ -129,8 +129,8 @@ def test_each_case_is_checked_and_the_first_wrong_one_named(gcc):
 def points(code, text, full=None, protocol="testlib"):
     """Return a checker that gives the output "x" this exit code and message, and rejects any other."""
     rejects_others = "if (fgetc(fopen(words[2], \"r\")) != 'x') return 1;"
-    code = f'#include <stdio.h>\nint main(int n, char **words) {{ {rejects_others} fputs("{text}", stderr); return {code}; }}'
-    return Checker("c", code, protocol, full)
+    main = f'int main(int n, char **words) {{ {rejects_others} fputs("{text}", stderr); return {code}; }}'
+    return Checker("c", f"#include <stdio.h>\n{main}", protocol, full)
 
 
 @pytest.mark.parametrize(

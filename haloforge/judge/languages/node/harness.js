@@ -37,12 +37,21 @@ let isDone = false;
 let hasFailed = false;
 let checks = 0;
 let waiting = 0;
-const isReached = { __proto__: null };
-let reached = ""; // the numbers of the milestones (milestones.py)
 
-function reach(milestone) {
-  if (!isReached[milestone]) reached += ` ${milestone}`;
-  isReached[milestone] = true;
+// See milestones.py. A milestone that must be reached counts as waiting until it is.
+const milestones = { __proto__: null };
+let reached = "";
+
+function reachMilestone(number) {
+  if (milestones[number] === "awaited") waiting--;
+  if (milestones[number] !== "reached") reached += ` ${number}`;
+  milestones[number] = "reached";
+}
+
+function awaitMilestone(number) {
+  if (milestones[number]) return;
+  milestones[number] = "awaited";
+  waiting++;
 }
 
 // Nothing that exists can be replaced; new methods may be added, as some tasks ask. Locking all of it takes a tenth of
@@ -297,7 +306,8 @@ function makeWorldOfTests() {
   const mocksProcess = replaced.some(([owner, name]) => owner === process && name !== "exitCode");
   const modules = { __proto__: null, process: makeJest && mocksProcess ? process : ownProcess, console: ownConsole };
   const scope = { __proto__: null, ...modules, ...(settings.usesRunner || isPlain ? {} : guardTimers()) };
-  scope[settings.reach] = reach;
+  scope[settings.milestones.reach] = reachMilestone;
+  scope[settings.milestones.await] = awaitMilestone;
   for (const name of ["setTimeout", "setImmediate", "clearTimeout"])
     if (makeJest && isReplaced(globalThis, name)) delete scope[name];
   if (settings.usesAssert) {

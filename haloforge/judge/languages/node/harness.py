@@ -12,7 +12,7 @@ from functools import partial
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import mask_literals
 from haloforge.judge.languages.node import jest
-from haloforge.judge.languages.node.milestones import REACH, mark_milestones
+from haloforge.judge.languages.node.milestones import AWAIT, REACH, mark_milestones
 from haloforge.judge.languages.node.modules import JEST_MODULES, convert_to_commonjs, list_packages
 from haloforge.judge.languages.node.tools import find_package_folder, read_script
 from haloforge.judge.verifiers.harness import HarnessProgram, HarnessReport, HarnessSecret
@@ -56,20 +56,21 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
 
     has_runner = "node:test" in program.tests or (not is_jest and bool(_DEFINES_TEST.search(program.tests)))
     calls_assert = _ASSERT_CALL.search(tests_mask) and not _OWN_ASSERT.search(tests_mask) and "chai" not in packages
+    answer_names = _list_answer_names(program, tests_mask, is_jest)
     settings = {
         "key": str(secret.key),
-        "names": _list_answer_names(program, tests_mask, is_jest),
+        "names": answer_names,
         "mustAssert": bool(calls_assert) or jest.uses_our_expect(program.tests),
         "usesAssert": bool(re.search(r"(?<!console\.)\bassert\b", program.tests)),
         "usesRunner": has_runner,
-        "reach": REACH,
+        "milestones": {"reach": REACH, "await": AWAIT},
         "jest": is_jest and {"modules": JEST_MODULES, "aliases": jest.ALIASES, "isVitest": is_vitest},
         "replaced": _list_mocked_builtins(program.tests),
         "packages": list_packages(program.tests, whole_paths=True),
         "awaits": bool(re.search(r"\b(?:await|then|rejects|doesNotReject)\b", tests_mask)),
     }
 
-    tests = mark_milestones(program.tests, is_typed=program.language == "typescript")
+    tests = mark_milestones(program.tests, tuple(answer_names), is_typed=program.language == "typescript")
     if program.language == "typescript":
         files = {"answer.ts": program.code, "tests.ts": tests}
     else:

@@ -1,6 +1,7 @@
-"""Marks the functions and loops of the tests that hold a check, so that an answer must reach those its reference does.
+"""Marks the milestones of tests: their functions and loops that hold a check.
 
-Otherwise an answer that never calls its callback, or that returns an empty list, would skip the checks in there.
+An answer that never calls its callback, or that returns an empty list, skips the checks in there. So it must reach
+every milestone that the reference reaches. With or without a reference, it must call a callback that compares a result.
 """
 
 from __future__ import annotations
@@ -18,16 +19,23 @@ if TYPE_CHECKING:
 
 FUNCTION_TYPES = ("function_declaration", "function_expression", "arrow_function", "method_definition")
 REACH = "haloforgeReach"
-"""The function by which the tests report a milestone to harness.js."""
+AWAIT = "haloforgeAwait"
+"""The functions by which the tests tell harness.js that a milestone is reached, and that one must be."""
 _LOOP_TYPES = ("for_statement", "for_in_statement", "while_statement")
 _BRANCH_TYPES = ("if_statement", "switch_statement", "ternary_expression", "catch_clause")
 """Right answers may take different branches, so nothing in one is a milestone."""
 _CHECK = re.compile(r"\b(?:assert|expect|should|throw)\b|\bprocess\.exit")
+_COMPARISON = re.compile(r"\b(?:assert|expect)\b.*(?:[eE]qual|toBe|===)|!==.*\bthrow\b", re.S)
+_EXPECTS_ERROR = re.compile(rb"throws|rejects|expect\b")
 
 
 @lru_cache(32)
-def mark_milestones(tests: str, is_typed: bool) -> str:
-    """Return the tests with a report at the start of each milestone. Line numbers are kept."""
+def mark_milestones(tests: str, names: tuple[str, ...], is_typed: bool) -> str:
+    """Return the tests with a report at the start of each milestone. Line numbers are kept.
+
+    Args:
+        names: the answer's functions.
+    """
     mask = mask_literals(tests, "javascript")
     edits = []
     for number, body in enumerate(_find_bodies(parse_code(tests, "typescript"))):
@@ -42,8 +50,33 @@ def mark_milestones(tests: str, is_typed: bool) -> str:
         else:
             edits += [(start, start, f"({report}, "), (end, end, ")")]
 
-    declaration = f"\ndeclare const {REACH}: (milestone: number) => void;\n" if is_typed and edits else ""
-    return replace_spans(tests, edits) + declaration
+        callback = body.parent
+        if callback and _COMPARISON.search(mask, start, end) and _takes_result(callback, names):
+            start, end = find_span(callback, tests)
+            edits += [(start, start, f"({AWAIT}({number}), "), (end, end, ")")]
+
+    declarations = [f"\ndeclare const {name}: (milestone: number) => void;" for name in (REACH, AWAIT)]
+    return replace_spans(tests, edits) + ("".join(declarations) if is_typed and edits else "")
+
+
+def _takes_result(function: Node, names: tuple[str, ...]) -> bool:
+    """Whether it is the only callback in a call of the answer, and that call is not expected to throw."""
+    arguments = function.parent
+    if not arguments or arguments.type != "arguments" or not arguments.parent:
+        return False
+    callbacks = [argument for argument in arguments.named_children if argument.type in FUNCTION_TYPES]
+    if len(callbacks) > 1 or _read_callee(arguments.parent).decode() not in names:
+        return False
+
+    outer = arguments.parent.parent
+    while outer and outer.type != "try_statement" and not _EXPECTS_ERROR.search(_read_callee(outer)):
+        outer = outer.parent
+    return outer is None
+
+
+def _read_callee(node: Node) -> bytes:
+    callee = node.child_by_field_name("function") if node.type == "call_expression" else None
+    return callee.text or b"" if callee else b""
 
 
 def _find_bodies(root: Node) -> Iterator[Node]:

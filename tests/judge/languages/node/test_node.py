@@ -243,3 +243,10 @@ def test_an_answer_must_reach_the_checks_that_the_reference_reaches(node, langua
 def test_a_callback_that_the_reference_never_calls_is_not_required(node):
     tests = 'assert.throws(() => load(null));\nload("7", () => assert.fail("called"));'
     assert judged(node, LOAD % "", tests, reference=LOAD % "return;").status == "passed"
+
+
+def test_a_callback_that_compares_a_result_must_be_called_without_a_reference_too(node):
+    compares = "(value) => assert.strictEqual(value, 7)"
+    tests = f'assert.throws(() => load(null, {compares}));\nload("7", {compares});'
+    statuses = [judged(node, LOAD % body, tests).status for body in ("setTimeout(() => done(7));", "")]
+    assert statuses == ["passed", "tests_failed"]

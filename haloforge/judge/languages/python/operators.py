@@ -31,7 +31,7 @@ from haloforge.judge.languages.python.references import (
     peek_reference,
     unwrap_reference,
 )
-from haloforge.judge.languages.python.values import Likeness, Value, ValueComparison
+from haloforge.judge.languages.python.values import Likeness, Value, ValueComparison, is_counterpart
 from haloforge.judge.languages.python.wire import ARITHMETIC, MAX_ITEMS, ORDERINGS
 
 if TYPE_CHECKING:
@@ -95,6 +95,9 @@ class Operators:
 
     def get_attribute(self, reference: Any, name: str) -> Any:
         _, number, label = unwrap_reference(reference)
+        if name in _CHECKING_METHODS and hasattr(plain := self._read_plain_member(reference), name):
+            return getattr(plain, name)
+
         value = self._solution.get(number, name, extend_label(label, f".{name}"))
         if name in READING_METHODS and callable(value) and self._may_pose(reference):
             if isinstance(value, Function):
@@ -131,7 +134,14 @@ class Operators:
         if name == "bool" and get_number(reference) not in self._informed:
             return self._ask(reference, name)  # also where the reference gives a bool, as `re.match(…)` may
 
+        if name == "get":  # it is an attribute of one of the tests' classes
+            if self._may_pose(reference):
+                return reference
+            self._solution.leave_split("its tests use a descriptor of the answer")
+
         unwrap_reference(reference)
+        if name == "enter":
+            return _keep_label(reference, self._ask(reference, name))
         if name == "deepcopy":
             operands = ()  # the memo of this process
         if self._may_pose(reference):
@@ -150,9 +160,7 @@ class Operators:
     def _advance(self, iterator: Any, name: str) -> Any:
         """Iterate over an object that is an iterator. It may stand wherever a generator may."""
         if name == "iter":
-            result = self._ask(iterator, name)
-            is_itself = isinstance(result, Reference) and get_number(result) == get_number(iterator)
-            return iterator if is_itself else result
+            return _keep_label(iterator, self._ask(iterator, name))
 
         for item in self._ask(iterator, name):
             return item
@@ -192,6 +200,9 @@ class Operators:
         if name in ORDERINGS or name in ARITHMETIC:
             if not all(map(self._solution.can_send, operands)):
                 return NotImplemented  # the tests' own object decides
+            plain = self._read_plain_member(reference) if _has_plain_data(operands) else None
+            if plain is not None and hasattr(plain, f"__{name}__"):
+                return getattr(plain, f"__{name}__")(*operands)
             if name in ORDERINGS:
                 return self._order(reference, name, operands[0])
 
@@ -203,6 +214,13 @@ class Operators:
             elif result is not NotImplemented and name not in ("getitem", "setitem", "delitem"):
                 self._doubt_posing(reference, "arithmetic")
         return result
+
+    def _read_plain_member(self, reference: Any) -> Any:
+        """Return the number or text that a member of an enum such as IntEnum is, or None."""
+        if not isinstance(reference, Reference) or "Enum" not in list_class_names(reference):
+            return None
+        value = self._read_value(reference)
+        return value.content if type(value.content) in (int, float, str) else None
 
     def _order(self, reference: Any, name: str, other: Any) -> Any:
         result = self._ask(reference, name, other)
@@ -236,6 +254,10 @@ class Operators:
     def _compare(self, reference: Any, other: Any, name: str) -> Any:
         """Answer `==` or `!=`."""
         is_object = isinstance(other, Reference)
+        if not is_object and not self._solution.is_decoding and is_counterpart(reference, other):
+            is_same = ValueComparison(self._read_value).compare(reference, other) is Likeness.SAME
+            return name == "eq" if is_same else NotImplemented
+
         # While a set is being decoded, its members are distinct objects.
         if self._solution.is_decoding or not (has_method(reference, "eq") or has_method(other, "eq")):
             return (get_number(reference) == get_number(other)) == (name == "eq") if is_object else NotImplemented
@@ -299,6 +321,12 @@ class Operators:
 def extend_label(label: str, more: str) -> str:
     """Append `more` to a label unless it is too long already, as after walking a linked list."""
     return label + more if len(label) < _MAX_LABEL_LENGTH else label
+
+
+def _keep_label(reference: Any, result: Any) -> Any:
+    """Return `reference` in place of a result that is the same object."""
+    is_itself = isinstance(result, Reference) and get_number(result) == get_number(reference)
+    return reference if is_itself else result
 
 
 def _explain_posing(reference: Any, operation: str) -> str:

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import parse_python
 from haloforge.judge.languages.python.plan import Suite
+from haloforge.judge.languages.python.plan.imports import LIBRARY_MODULES
 
 _FILE_FUNCTIONS = frozenset((
     "os.remove", "os.unlink", "os.mkdir", "os.makedirs", "os.rmdir", "os.rename", "os.listdir", "os.stat", "os.chdir",
@@ -47,9 +48,13 @@ _INSPECTING_ATTRIBUTES = frozenset((
     "__wrapped__", "__code__", "__defaults__", "__closure__",
 ))  # fmt: skip
 _CLASS_CHECKS = ("isinstance", "issubclass", "assertIsInstance")
-_LIBRARY_BASE = re.compile(r"(?:enum|abc)\.\w+|property|staticmethod|classmethod")
+_RECOGNISED_MODULES = frozenset((
+    "collections", "typing", "types", "numbers", "datetime", "decimal", "fractions", "pathlib", "os", "numpy",
+))  # fmt: skip
+"""Libraries whose classes `isinstance` recognises across two sandboxes."""
+_DRIVES_GENERATOR = re.compile(r"\.throw\(|StopIteration[\s\S]*\.value\b|\bnext\([\s\S]*\.close\(\)")
 _PLAIN_BASES = frozenset(("list", "dict", "set", "frozenset", "tuple", "str", "int", "float"))
-_INSIGHT_HINTS = re.compile(r"import|__|[iI]nstance|issubclass")
+_INSIGHT_HINTS = re.compile(r"import|__|[iI]nstance|issubclass|vars|next")
 
 
 class _Channel(NamedTuple):
@@ -103,6 +108,10 @@ def _list_insights(text: str) -> Iterator[_Channel]:
     """Yield the ways in which tests look at the answer's real objects, for which a stand-in will not do."""
     if "Mock" in text and _MOCKED_METHOD.search(text):
         yield _Channel("give the answer mocks with methods", _ANY_NAME)
+    if _DRIVES_GENERATOR.search(text):
+        yield _Channel("end a generator, or read its result", _ANY_NAME)
+    if re.search(r"\bvars\([A-Z]\w*\)|\b[A-Z]\w*\.__dict__", text):
+        yield _Channel("read the __dict__ of a class", _ANY_NAME)
 
     tree = parse_python(text)
     nodes = list(ast.walk(tree)) if tree else []
@@ -122,11 +131,21 @@ def _list_insights(text: str) -> Iterator[_Channel]:
             subject = node.args[0]
             base = _name(node.args[1], imported)
             is_no_plain_data = name == "issubclass" or _is_construction(subject) or ast.unparse(subject) in constructed
-            if _LIBRARY_BASE.fullmatch(base) or (base in _PLAIN_BASES and is_no_plain_data):
-                yield _Channel(f"ask whether a class derives from {base}", _ANY_NAME)
+            if _is_foreign_class(base) or (base in _PLAIN_BASES and is_no_plain_data):
+                yield _Channel(f"ask whether something is a {base}", _ANY_NAME)
+
+
+def _is_foreign_class(name: str) -> bool:
+    """Whether this is a library's class that no stand-in is an instance of. Exceptions cross with their classes."""
+    module = name.partition(".")[0]
+    is_library = "." in name and module in LIBRARY_MODULES - _RECOGNISED_MODULES
+    return name == "property" or (is_library and not name.endswith("Error"))
 
 
 def _is_construction(node: ast.expr) -> bool:
+    """Whether this looks like `Stack()` or `Color.RED`."""
+    if isinstance(node, ast.Attribute):
+        return isinstance(node.value, ast.Name) and node.value.id[0].isupper() and node.attr.isupper()
     return isinstance(node, ast.Call) and ast.unparse(node.func).rpartition(".")[2][:1].isupper()
 
 

@@ -16,7 +16,7 @@ import os
 import socket
 import sys
 import types
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any
 
@@ -57,18 +57,19 @@ def main(argument: bytes, channel: int = 3) -> None:
     """Serve until the other side hangs up.
 
     Args:
-        argument: JSON {"code", "path": where a traceback says the code is, "modules": names the answer goes by}.
+        argument: JSON {"code", "path": where a traceback says the code is, "modules": names the answer goes by,
+            "class_names": see plan.Suite}.
         channel: descriptor of the connected stream socket.
     """
     spec = json.loads(argument)
     wire = Wire(socket.socket(fileno=channel))
     with contextlib.suppress(PeerGone):
-        Serving(wire, spec["code"], spec["path"], spec["modules"]).serve()
+        Serving(wire, spec["code"], spec["path"], spec["modules"], spec["class_names"]).serve()
     os._exit(0)  # the tests are over; threads of the answer need not be waited for
 
 
 class Serving:
-    def __init__(self, wire: Wire, code: str, path: str, modules: list[str]) -> None:
+    def __init__(self, wire: Wire, code: str, path: str, modules: list[str], class_names: Iterable[str]) -> None:
         self.wire = wire
         self.code = code
         self.path = path
@@ -85,8 +86,8 @@ class Serving:
         self.writer = Writer(self._special_or_base, self.containers.assign_number)
         self.writer.stays_object = self._stays_object
         self.copying_writer = Writer(self._special_or_base)
-        self.taken_classes: set[int] = set()
-        """The numbers of the classes that the tests have taken from the module."""
+        self.class_names = set(class_names)
+        """The classes that the prompt names, or that the tests have taken from the module."""
         self.descriptions: dict[int, list[Any]] = {}
         self.exception_writer = Writer(self._not_in_an_exception)
         self.open_callbacks = 0
@@ -154,7 +155,7 @@ class Serving:
     def get(self, request: dict[str, Any], answer: dict[str, Any]) -> Any:
         value = getattr(self.objects[request["r"]], request["n"])
         if request["r"] == 0 and isinstance(value, type):
-            self.taken_classes.add(self._id(value))
+            self.class_names.add(value.__name__)
             if issubclass(value, tuple) and hasattr(value, "_fields"):  # so that its instances come back as such
                 self.reader.named[(value.__name__, *value._fields)] = value
         return self._written(value)
@@ -261,9 +262,9 @@ class Serving:
         return self._special(value, depth) if base is value else self.writer.write_content(base, depth)
 
     def _stays_object(self, value: Any) -> bool:
-        """Whether the tests know the value's class, and it has methods of its own, which plain data would lack."""
+        """Whether the task names the value's class, and it has methods of its own, which plain data would lack."""
         kind = type(value)
-        if self.ids.get(id(kind)) not in self.taken_classes:
+        if kind.__name__ not in self.class_names:
             return False
         members = [member for base in kind.__mro__ for member in vars(base).values()]
         functions = [getattr(member, "fget", member) for member in members]

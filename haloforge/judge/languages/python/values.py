@@ -13,11 +13,12 @@ import math
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from haloforge.judge.languages.python.references import Reference, get_number
-from haloforge.judge.languages.python.wire import convert_to_plain_base
+from haloforge.judge.languages.python.references import Reference, get_number, list_class_names
+from haloforge.judge.languages.python.wire import PLAIN_TYPES, convert_to_plain_base
 
 _TOLERANCE = 1e-9
 """Floats that differ by less, relatively or absolutely, differ only by rounding."""
+_PLAIN_NAMES = frozenset(name for _, name in PLAIN_TYPES)
 _SEQUENCES = (list, tuple, collections.deque)
 
 
@@ -50,6 +51,8 @@ def read_value(thing: Any) -> Value:
 
 
 def _read_fields(thing: Any) -> dict[str, Any]:
+    if isinstance(thing, enum.Enum):
+        return {"name": thing.name, "value": thing.value}
     if dataclasses.is_dataclass(thing):
         return {field.name: getattr(thing, field.name) for field in dataclasses.fields(thing) if field.compare}
 
@@ -62,6 +65,12 @@ def _read_fields(thing: Any) -> dict[str, Any]:
         return {**(state[0] or {}), **state[1]}
     is_blank = type(thing).__reduce__ is object.__reduce__
     return dict(state or {}) if state or is_blank else {"arguments": arguments}
+
+
+def is_counterpart(reference: Reference, thing: Any) -> bool:
+    """Whether `thing` is the tests' own object of the reference's class, which a library or the prompt defines."""
+    has_value = isinstance(thing, enum.Enum) or type(thing).__eq__ is not object.__eq__
+    return has_value and type(thing).__name__ in list_class_names(reference) - _PLAIN_NAMES
 
 
 class ValueComparison:
@@ -122,6 +131,9 @@ class ValueComparison:
 
     def _match_with_plain(self, reference: Reference, plain: Any) -> bool:
         value = self._read(reference)
+        if is_counterpart(reference, plain):
+            self._pairs.append((value.content, read_value(plain).content))
+            return True
         if not value.are_fields:
             self._pairs.append((value.content, plain))
             return True

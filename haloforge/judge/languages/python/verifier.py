@@ -447,7 +447,7 @@ class PythonTests(Verifier):
         longest_s = MAX_SLOWDOWN * (cpu_s + tests_cpu_s) + tests_limits.wall_s
 
         tests_socket, answers_socket = socket.socketpair()
-        names = {"modules": suite.modules, "path": suite.code_path}
+        names = {"modules": suite.modules, "path": suite.code_path, "class_names": suite.class_names}
         may_run_answers_text = any(map(_MAY_EXECUTE_TEXT.search, (task.tests, *task.files.values())))
         with (
             tests_socket,

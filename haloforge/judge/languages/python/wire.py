@@ -35,7 +35,7 @@ ORDERINGS = frozenset(("lt", "le", "gt", "ge"))
 SPECIAL_METHODS = ARITHMETIC | ORDERINGS | {
     "eq", "hash", "bool", "call", "len", "contains", "iter", "next", "reversed", "getitem", "setitem", "delitem", "neg",
     "pos", "abs", "invert", "int", "float", "complex", "index", "round", "trunc", "floor", "ceil", "bytes", "fspath",
-    "enter", "exit", "aenter", "aexit", "aiter",
+    "enter", "exit", "aenter", "aexit", "aiter", "get",
 }  # fmt: skip
 """The special methods, without their underscores, that an object's stand-in has if the object has them."""
 Special = Callable[[Any, int], Any]

@@ -190,6 +190,13 @@ USES = {
         "l.HIGH",
         "l.LOW",
     ),
+    "an enum among numbers": (COLOR, "assert top() + 1 == 3 and top() > 1 and Mode.ON.islower()", "l.HIGH", "l.LOW"),
+    "a library's class": (
+        "import uuid\ndef f(n): return [uuid.UUID(int=n)]",
+        "import uuid\nassert f(1) == [uuid.UUID(int=1)] != f(2)",
+        "int=n",
+        "int=1",
+    ),
     "flags": (
         COLOR,
         "assert Right.READ in Right.READ | Right.WRITE and not Right.READ & Right.WRITE",

@@ -28,6 +28,7 @@ from haloforge.judge.languages.python import tests_side
 from haloforge.judge.languages.python.compared import ComparedValues
 from haloforge.judge.languages.python.loading import load_module, show_sources
 from haloforge.judge.languages.python.operators import INTERRUPTS_CHECKS
+from haloforge.judge.languages.python.remote_errors import is_from_answer
 from haloforge.judge.languages.python.solution_module import SolutionFinder
 from haloforge.judge.languages.python.wire import Wire
 from haloforge.judge.sandbox.protocol import send_message
@@ -82,7 +83,7 @@ def split(argument: bytes) -> None:
         "reason": solution.reason,
         "printed": "" if printed.closed else printed.getvalue().decode(errors="replace"),
         "doubt": solution.operators.find_doubt(),
-        "out_of_memory": solution.out_of_memory,
+        "out_of_memory": solution.errors.out_of_memory,
         "changed": sorted(solution.changed),
         "stopped_sharing": solution.containers.has_given_up,
     }
@@ -205,7 +206,7 @@ def _list_lacking(error: BaseException, suite: dict[str, Any]) -> Iterator[str]:
     """Yield the module or fixture whose absence this error shows, if it is the tests that need it."""
     error = error.__cause__ if type(error).__name__ == "CollectError" and error.__cause__ else error
     files = [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
-    is_answers = tests_side.is_from_answer(error) or suite["code_path"] in files
+    is_answers = is_from_answer(error) or suite["code_path"] in files
     if is_answers:
         return
 

@@ -6,18 +6,22 @@ A refusal fails the run for good, whatever the tests do with the exception: `Rem
 
 from __future__ import annotations
 
-import builtins
-import contextlib
 import functools
-import os
 import sys
 import threading
 import types
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NoReturn
 
+from haloforge.judge.languages.python.families import (
+    MAX_CLASSES,
+    check_class_name,
+    find_builtin_base,
+    list_family_names,
+)
 from haloforge.judge.languages.python.operators import READING_METHODS, Operators, extend_label
 from haloforge.judge.languages.python.references import Class, Function, Reference, unwrap_reference
+from haloforge.judge.languages.python.remote_errors import RemoteErrors
 from haloforge.judge.languages.python.sharing import SharedContainers
 from haloforge.judge.languages.python.values import Value
 from haloforge.judge.languages.python.wire import (
@@ -39,24 +43,12 @@ BROKEN = "broken"
 NEEDS_ONE_PROCESS = "needs one process"
 _MAX_CALLBACK_DEPTH = 60
 """The maximum depth of nested callbacks; each takes a few frames of the interpreter's stack."""
-_MAX_CLASSES = 1000
-_MAX_INHERITANCE_DEPTH = 30
-_MAX_NAME_LENGTH = 200
 _MAX_DOC_LENGTH = 2000
 _ONE_BY_ONE = 50
 """Items of an iterator that are asked for singly; then ever more at once."""
 _MAX_ITEMS = 1_000_000
-_CONTROL_FLOW_EXCEPTIONS = (KeyboardInterrupt, GeneratorExit, StopIteration, StopAsyncIteration)
-"""If an answer could raise these in the tests' process, they would end a loop or the whole run and fail no test."""
 _MALFORMED = (InvalidMessage, KeyError, TypeError, ValueError, IndexError, AttributeError, RecursionError, MemoryError)
 """What reading a reply of the wrong shape raises."""
-_EXCEPTION_MODULES = frozenset((
-    "json.decoder", "decimal", "zlib", "struct", "binascii", "_csv", "re", "sre_constants", "statistics",
-    "dataclasses", "configparser", "queue", "_queue", "ipaddress", "zoneinfo", "copy", "shutil", "subprocess",
-    "graphlib", "tomllib", "asyncio.exceptions", "sqlite3", "urllib.error", "xml.etree.ElementTree",
-    "numpy.linalg", "numpy.exceptions",
-))  # fmt: skip
-"""Modules whose exceptions keep their class; those of test frameworks never do: one of them skips a test."""
 _VALUE_LABEL = "the value of an object"
 """What an object holds is the answer's own affair, so it is not compared with what the reference's objects hold."""
 
@@ -101,12 +93,11 @@ class RemoteSolution:
         self.changed: set[str] = set()
         """Labels of the calls whose arguments the answer has changed, at once or later."""
         self.syntax_error: str | None = None
-        self.out_of_memory = False
-        """Whether a MemoryError came."""
         self.containers = SharedContainers(is_tests_side=True, unshared_labels=copied)
         self.writer = Writer(self._write_special, self.containers.assign_number)
         self.reader = Reader(self._read_special, READING_METHODS | {"get"}, self.containers.adopt)
         self.reader.too_long = self._too_long  # type: ignore[method-assign]
+        self.errors = RemoteErrors(self)
         self.operators = Operators(self, class_names)
         self.has_constructors = has_constructors
         self.is_decoding = False
@@ -116,9 +107,6 @@ class RemoteSolution:
         self.callables: list[Callable[..., Any]] = []
         self.numbers: dict[tuple[int, str], int] = {}
         self.classes: dict[tuple[str, frozenset[str]], type] = {}
-        self.exceptions: dict[str, type[BaseException]] = {}
-        self.exception_numbers: dict[type, int] = {}
-        """The numbers of the answer's exception classes that the tests have taken."""
         self.looked_up = ""
         """The attribute that is being read, whose name a class goes by."""
         self.nested = 0
@@ -186,7 +174,7 @@ class RemoteSolution:
 
     def leave(self, number: int, label: str, name: str, error: BaseException | None) -> bool:
         """End a `with` block, and return whether the answer would swallow its error."""
-        request = {"op": "leave", "r": number, "n": name, "x": self._encode_exception(error) if error else None}
+        request = {"op": "leave", "r": number, "n": name, "x": self.errors.encode(error) if error else None}
         return self._request(request, f"end of with {label}") is True
 
     def read_value(self, number: int) -> Value:
@@ -286,7 +274,7 @@ class RemoteSolution:
         tag = next(iter(json_value)) if is_tagged else ""
         if tag in ("a", "ax", "ai"):  # an awaitable's result, its exception, or an async iterator's items
             inner = json_value[tag]
-            awaited: Any = self._exception(inner) if tag == "ax" else self.reader.read(inner)
+            awaited: Any = self.errors.decode(inner) if tag == "ax" else self.reader.read(inner)
             value = _async_iterator(awaited) if tag == "ai" else _awaitable(awaited, tag == "ax")
             self.found.add("awaitable")
         else:
@@ -333,7 +321,7 @@ class RemoteSolution:
         except AssertionError as e:  # the answer must not swallow it
             self.fail(f"a check failed in a function that the tests gave to the answer: {e}", "check")
         except Exception as e:
-            return {"x": self._encode_exception(e)}
+            return {"x": self.errors.encode(e)}
         finally:
             self.nested -= 1
         return {"v": self._encode(value, label)}
@@ -344,7 +332,7 @@ class RemoteSolution:
         ((tag, inner),) = value.items()
         if tag == "X":
             self.found.add("exception")
-            return self._exception(inner)
+            return self.errors.decode(inner)
         if tag == "factory":  # of a defaultdict: what it makes is checked as a part of that value
             request = {"op": "call", "r": int(inner["r"][0]), "a": [], "k": {}}
             return functools.partial(self._request, request, self.label)
@@ -361,7 +349,7 @@ class RemoteSolution:
             return self._iterate(number, label)
 
         # Where the reference gives plain data, such as a named tuple, an answer may give a class that the task names.
-        is_named = what == "object" and not self.operators.class_names.isdisjoint(_names(family))
+        is_named = what == "object" and not self.operators.class_names.isdisjoint(list_family_names(family))
         if self.is_reference or not is_named:
             self.found.add(what if what in ("function", "class") else "object")
         if what == "class" and (family[1], family[0]) in PLAIN_TYPES:
@@ -382,15 +370,10 @@ class RemoteSolution:
             return Function(self, number, label)
 
         is_class_attribute = what == "class" and self.looked_up and not depth
-        name = self.looked_up if is_class_attribute else _name(family[0])
-        if what == "class" and self._builtin_base(family):
-            error_class = self._exception_class(family, name)
-            if issubclass(AssertionError, error_class):  # `except solution.MyError` must not catch what a check raises
-                return type(name, (RuntimeError,), {"__module__": "solution"})
-            if self.exceptions.get(name) is error_class:
-                self.exception_numbers[error_class] = number
-            return error_class
-        kind = self._class(name, _names(family), class_number, frozenset(methods))
+        name = self.looked_up if is_class_attribute else check_class_name(family[0])
+        if what == "class" and find_builtin_base(family):
+            return self.errors.take_class(family, name, number)
+        kind = self._class(name, list_family_names(family), class_number, frozenset(methods))
         if what == "class":
             Class.point(kind, self, number, label)
             return kind
@@ -400,103 +383,11 @@ class RemoteSolution:
         """Return the cached proxy class for the answer's class of that name."""
         key = (name, methods)
         if key not in self.classes:
-            if len(self.classes) >= _MAX_CLASSES:
-                raise InvalidMessage(f"more than {_MAX_CLASSES} classes")
+            if len(self.classes) >= MAX_CLASSES:
+                raise InvalidMessage(f"more than {MAX_CLASSES} classes")
             self.classes[key] = Class.make(name, names | {name}, methods)
             Class.point(self.classes[key], self, number, f"type({self.label})")
         return self.classes[key]
-
-    def _builtin_base(self, family: list[Any], depth: int = 0) -> type | None:
-        """Return the first builtin exception that a family has."""
-        if depth > _MAX_INHERITANCE_DEPTH:
-            raise InvalidMessage("a class with too many base classes")
-        found = getattr(builtins, _name(family[0]), None)
-        if isinstance(found, type) and issubclass(found, BaseException):
-            return found
-        return next(filter(None, (self._builtin_base(base, depth + 1) for base in family[2])), None)
-
-    def _exception_class(self, family: list[Any], name: str = "", depth: int = 0) -> type[BaseException]:
-        """Return the local class for an answer's exception: a builtin itself, or a stand-in that is created once."""
-        own, module, bases = family
-        if own != name and isinstance(getattr(builtins, _name(own), None), type):
-            name = own  # another name for a builtin one
-        name = name or own
-        if depth > _MAX_INHERITANCE_DEPTH or len(self.exceptions) > _MAX_CLASSES:
-            raise InvalidMessage("a class with too many base classes")
-        found = getattr(builtins, name, None)
-        if isinstance(found, type) and issubclass(found, BaseException):
-            if found is SystemExit or (issubclass(found, Exception) and found not in _CONTROL_FLOW_EXCEPTIONS):
-                return found
-        elif name in self.exceptions:
-            return self.exceptions[name]
-        elif type(module) is str and module in _EXCEPTION_MODULES:
-            found = getattr(sys.modules.get(module), name, None)
-            if isinstance(found, type) and issubclass(found, Exception):
-                return found
-        parents: list[type[BaseException]] = []
-        for base in bases:
-            if self._builtin_base(base):
-                made = self._exception_class(base, depth=depth + 1)
-                if parents and not _are_related(parents[0], made):
-                    continue  # one that is a ValueError and a TypeError and a KeyError would be what any test expects
-                if not any(issubclass(other, made) for other in parents):
-                    parents = [other for other in parents if not issubclass(made, other)] + [made]
-        if isinstance(found, type) or not parents:
-            parents = [RuntimeError]
-        if name not in self.exceptions:
-            members = self._make_exception_members()
-            try:
-                self.exceptions[name] = type(name, tuple(parents), members)
-            except TypeError:  # bases that do not go together
-                self.exceptions[name] = type(name, (parents[0],), members)
-        return self.exceptions[name]
-
-    def _make_exception_members(self) -> dict[str, Any]:
-        """Return the members of a stand-in for an exception class. They leave to the answer what its class does."""
-
-        def initialise(error: BaseException, *arguments: Any, **keywords: Any) -> None:
-            error.args = arguments
-            number = self.exception_numbers.get(type(error))
-            if number is not None and not self.is_decoding:  # the tests construct it
-                made = self.call(number, type(error).__name__, arguments, keywords)
-                if type(made) is type(error):
-                    error.args = made.args
-                    vars(error).update(vars(made))
-
-        def get_attribute(error: BaseException, name: str) -> Any:
-            if name.startswith("_") or "_number" not in vars(error) or self.is_decoding:
-                raise AttributeError(f"{type(error).__name__!r} object has no attribute {name!r}")
-            return getattr(Reference(self, vars(error)["_number"], f"error {type(error).__name__}"), name)
-
-        return {"__init__": initialise, "__getattr__": get_attribute, "__str__": _get_message, "__module__": "solution"}
-
-    def _exception(self, encoded: dict[str, Any]) -> BaseException:
-        """Rebuild an exception sent by the answer's side."""
-        kind = self._exception_class(encoded["f"])
-        self.out_of_memory = self.out_of_memory or kind is MemoryError
-        message = encoded.get("s")
-        if type(message) is not str:
-            raise InvalidMessage("an exception without a text")
-        arguments = self.reader.read(encoded["a"]) if encoded.get("a") is not None else (message,)
-        if type(arguments) is not tuple:
-            raise InvalidMessage("an exception with invalid arguments")
-        try:
-            error = kind(*arguments)
-        except Exception:  # a builtin that wants others
-            error = type(kind.__name__, (Exception,), {"__str__": _get_message})(*arguments)
-        if encoded.get("d"):
-            attributes = self.reader.read(encoded["d"])
-            if type(attributes) is not dict:
-                attributes = {}
-            for name, value in attributes.items():
-                is_public = type(name) is str and name.isidentifier() and name[0] != "_"
-                if is_public and not hasattr(Exception, name) and not callable(value):
-                    with contextlib.suppress(AttributeError, TypeError):
-                        setattr(error, name, value)
-        vars(error)["_said"] = message
-        if type(encoded.get("r")) is int:
-            vars(error)["_number"] = encoded["r"]
-        return error
 
     def _iterate(self, number: int, label: str) -> Iterator[Any]:
         """Yield the items of an answer's iterator, advancing it remotely on demand."""
@@ -554,12 +445,12 @@ class RemoteSolution:
         if path:
             return {"G": path}  # a function of the tests' process would run there with whatever the answer gives it
         if isinstance(value, type) and issubclass(value, BaseException):
-            if value.__module__ == "solution" and value.__name__ in self.exceptions:
+            if self.errors.is_answers_class(value):
                 return {"G": ["solution", value.__name__]}
-            self._register_exception(value)
+            self.errors.register(value)
             return {"E": describe_family(value)}
         if isinstance(value, BaseException):
-            return {"X": self._encode_exception(value)}
+            return {"X": self.errors.encode(value)}
         if type(value) is object:
             return {"ob": 0}
         base = to_plain_base(value)
@@ -573,48 +464,6 @@ class RemoteSolution:
                 self.callables.append(value)  # kept, so that no other gets its id
             return {"cb": [self.numbers[key], name, str(value.__doc__ or "")[:_MAX_DOC_LENGTH]]}
         raise _ObjectOfTests(f"an object of the class {type(value).__name__}")
-
-    def _encode_exception(self, error: BaseException) -> dict[str, Any]:
-        self._register_exception(type(error))
-        try:
-            arguments = self.writer.write(error.args)
-        except NotPlainData:
-            arguments = None
-        return {"f": describe_family(type(error)), "a": arguments}
-
-    def _register_exception(self, kind: type[BaseException]) -> None:
-        """Let the answer raise an exception that the tests define, but not a framework's, which could skip a test."""
-        file = getattr(sys.modules.get(kind.__module__), "__file__", None)
-        own = kind.__module__ not in sys.stdlib_module_names and (not file or file.startswith(os.getcwd()))
-        if own and issubclass(kind, Exception):
-            self.exceptions.setdefault(kind.__name__, kind)
-
-
-def is_from_answer(error: BaseException) -> bool:
-    return "_said" in vars(error)
-
-
-def _name(value: Any) -> str:
-    if type(value) is not str or not value.isidentifier() or len(value) > _MAX_NAME_LENGTH:
-        raise InvalidMessage("a class with an invalid name")
-    return value
-
-
-def _are_related(error: type[BaseException], other: type[BaseException]) -> bool:
-    """Return whether the builtin base of one exception class is, or derives from, that of the other."""
-    first = _find_builtin_ancestor(error)
-    second = _find_builtin_ancestor(other)
-    return issubclass(first, second) or issubclass(second, first)
-
-
-def _find_builtin_ancestor(kind: type) -> type:
-    return next(base for base in kind.__mro__ if base.__module__ == "builtins")
-
-
-def _names(family: list[Any], depth: int = 0) -> frozenset[str]:
-    if depth > _MAX_INHERITANCE_DEPTH:
-        raise InvalidMessage("a class with too many base classes")
-    return frozenset((_name(family[0]),)).union(*(_names(base, depth + 1) for base in family[2]))
 
 
 _NAMED = (type, types.BuiltinFunctionType, types.MethodDescriptorType, types.FunctionType)
@@ -641,7 +490,3 @@ async def _awaitable(value: Any, fails: bool) -> Any:
 async def _async_iterator(values: list[Any]) -> Any:
     for value in values:
         yield value
-
-
-def _get_message(self: BaseException) -> str:
-    return getattr(self, "_said", None) or Exception.__str__(self)

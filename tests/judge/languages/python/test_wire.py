@@ -123,7 +123,9 @@ def serving(code, expected=None):
     pid = os.fork()
     if pid == 0:
         ours.close()
-        argument = json.dumps({"code": code, "path": "solution.py", "modules": ["solution"], "class_names": []}).encode()
+        argument = json.dumps(
+            {"code": code, "path": "solution.py", "modules": ["solution"], "class_names": []}
+        ).encode()
         try:
             solution_side.main(argument, theirs.detach())
         finally:

@@ -21,14 +21,19 @@ def export(
         ),
     ] = None,
     baseline: Annotated[
-        float, typer.Option(min=0, max=1, help="for --quantize smallest: the solve rate before training")
-    ] = 0.0,
+        float | None,
+        typer.Option(
+            min=0,
+            max=1,
+            help="for --quantize smallest: the solve rate on --prompts before training (default: allow no loss)",
+        ),
+    ] = None,
     reference: Annotated[
         float | None,
         typer.Option(
             min=0,
             max=1,
-            help="for --quantize smallest: the solve rate after training (default: the run's, or measured in f16)",
+            help="for --quantize smallest: the solve rate on --prompts after training (default: measured in f16)",
         ),
     ] = None,
     hours: Annotated[

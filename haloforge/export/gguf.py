@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.export import llama_cpp
-from haloforge.export.programs import explain_failure, run_program
+from haloforge.export.programs import PYTHON, explain_failure, run_program
 from haloforge.model.metadata import read_config, read_text_config
 from haloforge.model.rendering import find_end_token_id, load_tokenizer, render_prompt
 
@@ -95,7 +95,7 @@ def convert_model(model: Path, target: Path, converter: Path) -> None:
 
     changes = _list_token_changes(model) | _list_layer_changes(model)
     if changes:
-        process = run_program(sys.executable, "-c", _SET_METADATA, target, json.dumps(changes), env=environment)
+        process = run_program(*PYTHON, "-c", _SET_METADATA, target, json.dumps(changes), env=environment)
         if process.returncode:
             raise RunStopped(f"the metadata of {target.name} cannot be set: {explain_failure(process)}")
 
@@ -154,7 +154,7 @@ def load_gguf(file: Path, model: Path) -> None:
     tokenizer = load_tokenizer(model)
     as_in_training = str(render_prompt(tokenizer, "x")[0])
     plain_text = str(tokenizer.encode("The")[0])
-    process = run_program(sys.executable, "-c", _LOAD_GGUF, file, as_in_training, plain_text)
+    process = run_program(*PYTHON, "-c", _LOAD_GGUF, file, as_in_training, plain_text)
     if process.returncode:
         raise RunStopped(f"llama.cpp cannot load {file.name}: {explain_failure(process)}")
 

@@ -17,6 +17,7 @@ from haloforge.core.escapes import format_json
 from haloforge.core.files import hold_output
 from haloforge.export import full_model, gguf, judging, onnx
 from haloforge.export.licences import copy_licences
+from haloforge.export.model_code import remove_model_code
 from haloforge.export.modelfile import build_modelfile
 from haloforge.export.source import ExportSource, choose_output_folder, find_source
 from haloforge.judge.tools import built_in
@@ -52,7 +53,7 @@ def export_model(
     check: bool = True,
     llama_cpp: str | None = None,
     config: RaftConfig | None = None,
-    baseline: float = 0.0,
+    baseline: float | None = None,
     deadline: Deadline | None = None,
     reference: float | None = None,
 ) -> tuple[Path, str]:
@@ -62,9 +63,9 @@ def export_model(
         model: a run folder, a model or adapter folder, or a hub id.
         check: evaluate the export on at most `tasks` tasks: those in `prompts`, or else the run's held-out ones.
         config: the prompt and verifier settings, if `model` is not a run folder.
-        baseline: the solve rate on these tasks before training, for choosing the smallest quantisation.
+        baseline: the solve rate on `prompts` before training, for choosing the smallest quantisation.
         deadline: do not try a further quantisation that would finish after this.
-        reference: the trained model's solve rate on these tasks in vLLM. A run has it for its held-out tasks.
+        reference: the trained model's solve rate on `prompts` in vLLM.
 
     Raises:
         BadInput, MissingTool: before anything is written.
@@ -76,10 +77,13 @@ def export_model(
         raise BadInput("--quantize works only with --format gguf")
 
     source = find_source(model, prompts, tasks if check else 0, config)
-    if reference is not None:
-        source = replace(source, greedy=reference)
+    if source.validation is None:
+        source = replace(source, baseline=baseline, greedy=reference)
+    elif baseline is not None or reference is not None:
+        raise BadInput("--baseline and --reference are rates on --prompts: leave them out, as the run has its own")
     quantize = _resolve_quantisation(source, form, quantize)
-    if form != "merged" and count_max_images(source.tasks.values()):
+    tasks_to_answer = _find_selecting(source, quantize).tasks
+    if form != "merged" and count_max_images(tasks_to_answer.values()):
         raise BadInput(
             f"--format {form} has only the language part of a model, so it cannot answer tasks with images: use "
             "--format merged, or --no-check"
@@ -87,7 +91,7 @@ def export_model(
 
     # Check the output folder and the tools before any weights are downloaded.
     out = choose_output_folder(output, source.name, form)
-    if form == "gguf" and source.tasks:
+    if form == "gguf" and tasks_to_answer:
         judging.require_llama_cpp()
     tools = gguf.find_tools(quantize, llama_cpp) if form == "gguf" else gguf.Tools(Path(), ())
     if form == "onnx":
@@ -95,7 +99,7 @@ def export_model(
 
     with hold_output(out):
         choose_output_folder(output, source.name, form)  # another export may have filled it in the meantime
-        return _write_export(source, out, form, tools, quantize, dtype, check, baseline, deadline)
+        return _write_export(source, out, form, tools, quantize, dtype, check, deadline)
 
 
 def _write_export(
@@ -106,7 +110,6 @@ def _write_export(
     quantize: str | None,
     dtype: str | None,
     check: bool,
-    baseline: float,
     deadline: Deadline | None,
 ) -> tuple[Path, str]:
     """Do the work of `export_model`, whose arguments have been checked."""
@@ -126,31 +129,46 @@ def _write_export(
     out.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix=".merged-", dir=out.parent) as scratch:
         if form == "onnx":
-            onnx.write_onnx(full_model.write_full_model(source, Path(scratch) / "model", dtype), out)
+            onnx.write_onnx(_write_for_converter(source, Path(scratch), dtype), out)
             copy_licences(Path(source.start.base_dir), out)
             onnx.load_onnx(out)
             outcomes = _measure(source, out, lambda: judging.answer_by_onnxruntime(source, out))
             return out, _report_loss(source, out, form, {form: outcomes}, check)
 
-        merged_model = full_model.write_full_model(source, Path(scratch) / "model", dtype or "float16")
+        merged_model = _write_for_converter(source, Path(scratch), dtype or "float16")
         f16_file = Path(scratch) / "f16.gguf"
         gguf.convert_model(merged_model, f16_file, tools.converter)
 
-        files = _GgufFiles(source, merged_model, f16_file, out, tools.quantiser)
-        if quantize == gguf.SMALLEST:
-            kind = _choose_smallest(files, baseline, deadline)
-            file = files.keep(kind)
-        else:
-            kind = quantize or "f16"
-            file = files.keep(kind)
+        selecting = _find_selecting(source, quantize)
+        files = _GgufFiles(selecting, merged_model, f16_file, out, tools.quantiser)
+        kind = _choose_smallest(files, deadline) if quantize == gguf.SMALLEST else quantize or "f16"
+        file = files.keep(kind)
+        if quantize != gguf.SMALLEST:
             files.measure(kind)
-    return file, _report_loss(source, out, kind.upper(), files.measured, check, quantize)
+        if selecting is source or not source.tasks:
+            return file, _report_loss(selecting, out, kind.upper(), files.measured, check, quantize)
+
+        # The validation tasks chose the file, so their rate flatters it. The test tasks give the figure.
+        outcomes = _measure(source, file, lambda: judging.answer_by_llama_cpp(source, file, merged_model))
+    return file, _report_loss(source, out, kind.upper(), {kind.upper(): outcomes}, check, quantize, files.measured)
+
+
+def _find_selecting(source: ExportSource, quantize: str | None) -> ExportSource:
+    """Return the source with the tasks that select the file. A run's test tasks must select nothing."""
+    return source.validation if source.validation and quantize == gguf.SMALLEST else source
+
+
+def _write_for_converter(source: ExportSource, scratch: Path, dtype: str | None) -> Path:
+    model = full_model.write_full_model(source, scratch / "model", dtype)
+    if not source.config.model.trust_remote_code:
+        remove_model_code(model)
+    return model
 
 
 def _resolve_quantisation(source: ExportSource, form: str, requested: str | None) -> str | None:
     """Return the requested type, or else the one that the model was trained for. Raises BadInput if it cannot work."""
     quantize = requested.lower() if requested else source.trained_for
-    if quantize == gguf.SMALLEST and not source.tasks:
+    if quantize == gguf.SMALLEST and not source.tasks and source.validation is None:
         raise BadInput(f"--quantize {quantize} needs tasks to measure with: give --prompts, and leave --no-check out")
 
     is_quantised = form == "gguf" and quantize not in (None, "f16")
@@ -160,6 +178,10 @@ def _resolve_quantisation(source: ExportSource, form: str, requested: str | None
                 "this model's experts have 4 bits already, and its f16 file keeps them: leave out --quantize"
             )
         return "f16"
+
+    if quantize == gguf.SMALLEST and source.validation and not source.validation.tasks:
+        log.info("writing q8_0: the run has no validation tasks that could choose a smaller file; --prompts names some")
+        return "q8_0"
     return quantize
 
 
@@ -234,13 +256,14 @@ class _GgufFiles:
         return self._files[kind]
 
 
-def _choose_smallest(files: _GgufFiles, baseline: float, deadline: Deadline | None) -> str:
+def _choose_smallest(files: _GgufFiles, deadline: Deadline | None) -> str:
     """Return the smallest quantisation type that keeps the gain, searching for as long as the deadline allows.
 
     The gain is taken from the trained model's rate in vLLM. The slow f16 file is evaluated for it only if that rate is
-    unknown.
+    unknown. Without a baseline, any loss could be all of the gain, so none is allowed.
     """
     ref_rate = files.measure("f16") if files.source.greedy is None else files.source.greedy
+    baseline = ref_rate if files.source.baseline is None else files.source.baseline
     min_rate = min(ref_rate, baseline + KEPT_SHARE * (ref_rate - baseline))
 
     def has_time() -> bool:
@@ -273,14 +296,25 @@ def _measure(source: ExportSource, written: Path, answer: Callable[[], judging.A
     return judging.judge_answers(source, answer())
 
 
+def _compute_rates(measured: Measured) -> dict[str, float | None]:
+    return {kind: estimate_mean(outcomes.values()).mean if outcomes else None for kind, outcomes in measured.items()}
+
+
 def _report_loss(
-    source: ExportSource, out: Path, name: str, measured: Measured, check: bool, quantize: str | None = None
+    source: ExportSource,
+    out: Path,
+    name: str,
+    measured: Measured,
+    check: bool,
+    quantize: str | None = None,
+    on_validation: Measured | None = None,
 ) -> str:
     """Write the solve rates to export.json, and return them as a sentence.
 
     Args:
         name: the format or quantisation type of the exported file.
         quantize: the quantisation that the user asked for.
+        on_validation: the outcomes by which the file was chosen, if other tasks than the source's chose it.
     """
     if not check:
         return "not measured: without --no-check, the exported model answers the held-out tasks"
@@ -288,15 +322,23 @@ def _report_loss(
         return "not measured: a run's held-out tasks, or --prompts, would show what was lost"
 
     estimates = {kind: estimate_mean(outcomes.values()) for kind, outcomes in measured.items() if outcomes}
-    rates = {kind: estimates[kind].mean if kind in estimates else None for kind in measured}
-    result = {
+    rates = _compute_rates(measured)
+    result: dict[str, object] = {
         "format": name,
         "quantize": quantize,
         "tasks": len(source.tasks),
         "greedy": rates.get(name),
         "greedy_as_trained": source.greedy,
+        "tried": rates,
     }
-    (out / RESULT_FILE).write_text(format_json({**result, "tried": rates}, indent=1) + "\n", encoding="utf-8")
+    if source.validation and on_validation is not None:
+        result["validation"] = {
+            "tasks": len(source.validation.tasks),
+            "baseline": source.validation.baseline,
+            "greedy_as_trained": source.validation.greedy,
+            "tried": _compute_rates(on_validation),
+        }
+    (out / RESULT_FILE).write_text(format_json(result, indent=1) + "\n", encoding="utf-8")
 
     if name in measured and name not in estimates:
         return "not measured: no answer could be judged"

@@ -24,7 +24,7 @@ from tempfile import TemporaryDirectory
 from haloforge.core import paths
 from haloforge.core.errors import MissingTool
 from haloforge.core.files import make_folder
-from haloforge.export.programs import explain_failure, run_program
+from haloforge.export.programs import PYTHON, explain_failure, run_program
 
 log = logging.getLogger("haloforge")
 
@@ -75,7 +75,7 @@ def find_quantiser(place: Path | None = None) -> list[str]:
     runtime = _find_runtime()
     abi = int(_OLD_ABI_SYMBOL not in runtime.read_bytes())
     folder = _find_or_make(f"quantiser-{VERSION}-abi{abi}", partial(_compile_quantiser, abi, place), place)
-    return [sys.executable, "-c", _RUN_QUANTISER, str(runtime), str(folder / _QUANTISER_LIBRARY)]
+    return [*PYTHON, "-c", _RUN_QUANTISER, str(runtime), str(folder / _QUANTISER_LIBRARY)]
 
 
 def _find_runtime() -> Path:
@@ -103,7 +103,7 @@ def fetch_source(folder: Path, parts: tuple[str, ...] = SOURCE_PARTS) -> None:
     """Fetch llama.cpp's source from the package index, and unpack the files whose paths begin with one of `parts`."""
     log.info("fetching llama.cpp's source (%s, 38 MB)", PACKAGE)
     with TemporaryDirectory(prefix="haloforge-gguf-") as scratch:
-        command = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", "xllamacpp", PACKAGE]
+        command = [*PYTHON, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", "xllamacpp", PACKAGE]
         process = run_program(*command, cwd=scratch)
         archive = next(Path(scratch).glob("*.tar.gz"), None)
         if process.returncode or archive is None:

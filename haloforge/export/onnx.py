@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import importlib.util
-import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from haloforge.core.errors import MissingTool, RunStopped
-from haloforge.export.programs import explain_failure, run_program
+from haloforge.export.programs import PYTHON, explain_failure, run_program
 
 ONNX_PACKAGES = ("onnxruntime_genai", "onnx", "onnx_ir")
 
@@ -25,7 +24,7 @@ def require_tools() -> None:
 def write_onnx(model: Path, out: Path) -> None:
     """Convert a full model. Raises RunStopped where the builder does not know the architecture."""
     with TemporaryDirectory(prefix="haloforge-onnx-") as scratch:
-        builder = [sys.executable, "-m", "onnxruntime_genai.models.builder"]
+        builder = [*PYTHON, "-m", "onnxruntime_genai.models.builder"]
         process = run_program(*builder, "-i", model, "-o", out, "-p", "fp32", "-e", "cpu", "-c", scratch)
     if process.returncode or not (out / "model.onnx").is_file():
         raise RunStopped(f"onnxruntime-genai's builder cannot convert this model: {explain_failure(process)}")

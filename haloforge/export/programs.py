@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from pathlib import Path
 from subprocess import CompletedProcess
 from typing import Any
@@ -10,6 +11,8 @@ from typing import Any
 from haloforge.core.tools import run_tool
 
 LIMIT_S = 4 * 3600
+PYTHON = (sys.executable, "-P")
+"""Python without the working directory on its path. That may be a model's folder, which may have Python files."""
 _LLAMA_CPP_CAUSE = re.compile(r"(?:error loading model|failed to quantize): (.+)|(GGML_ASSERT.+)")
 """Matches llama.cpp's error lines. The first match is the root cause; later ones are its consequences."""
 

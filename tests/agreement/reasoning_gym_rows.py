@@ -17,6 +17,7 @@ import sys
 from collections.abc import Iterator
 
 import reasoning_gym
+from reasoning_gym.dataset import ProceduralDataset
 from reasoning_gym.factory import DATASETS
 
 _ITEM = re.compile(r"\w+(?:\.\d+)?")
@@ -52,6 +53,12 @@ def find_right_answer(task: dict) -> str:
     return task["answer"] or (example if isinstance(example, str) else json.dumps(example))
 
 
+def has_full_score(dataset: ProceduralDataset, reply: str, task: dict) -> bool:
+    with contextlib.suppress(Exception):  # some scorers fail on an answer of another form
+        return bool(dataset.score_answer(reply, task) == 1)
+    return False
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tasks", type=int, default=3, help="of each generator")
@@ -77,7 +84,7 @@ def main() -> None:
                         "answer": task["answer"],
                         "metadata": task["metadata"],
                         "completion": f"<answer>{reply}</answer>",
-                        "oracle": bool(dataset.score_answer(reply, task) == 1),
+                        "oracle": has_full_score(dataset, reply, task),
                     }
                     print(json.dumps(row, default=str), file=output)
 

@@ -6,17 +6,24 @@ import json
 import struct
 import sys
 import urllib.request
+from dataclasses import asdict
 from types import SimpleNamespace
 
 import pytest
 
+from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.records import Case, Sample, Task, VerifyResult
 from haloforge.export import gguf, job, judging, llama_cpp
 from haloforge.export.modelfile import build_modelfile
+from haloforge.judge.tasks.prompts import write_prompts
 from haloforge.model.checkpoint import find_model
 from haloforge.model.infill import INFILL_FORMATS
 from haloforge.model.rendering import load_tokenizer
+from haloforge.run.folders.run import RunFolder, make_sample_row, make_verdict_row
+from haloforge.run.folders.statistics import Checkpoint, get_split
+from haloforge.run.provenance import describe_measurement
 from haloforge.stats.outcomes import make_outcomes
 from tests.support.published_layouts import build_published_model
 from tests.support.published_tokenizers import read_trl_template
@@ -30,25 +37,33 @@ NO_TIME = {"deadline": SimpleNamespace(seconds_left=1e-9)}
 """Not over, but too short for another file."""
 
 
-@pytest.mark.parametrize(
-    ("options", "kept", "tried"),
-    [
-        ({}, "q4_k_m", "f16 q4_k_m q4_0"),
-        ({"baseline": 0.4, "deadline": Deadline.after(1e6)}, "q6_k", "f16 q4_k_m q5_k_m q6_k"),
-        (NO_TIME, "f16", "f16"),
-        ({"reference": 0.3}, "q4_0", "q4_k_m q4_0"),
-        ({"reference": 0.6, **NO_TIME}, "q4_k_m", "q4_k_m"),
-        ({"reference": 0.65, **NO_TIME}, "q8_0", "q4_k_m"),
-        ({"reference": 0.9}, "f16", "q4_k_m q5_k_m q6_k q8_0 f16"),
-    ],
-)
-def test_the_smallest_file_that_keeps_the_gain_stays(tmp_path, monkeypatch, home, options, kept, tried):
-    rates, loaded = {"f16": 0.6, "q4_0": 0.3, "q4_k_m": 0.55, "q5_k_m": 0.57, "q6_k": 0.58, "q8_0": 0.6}, []
+def fake_llama_cpp(monkeypatch, tmp_path):
+    """Make each file hold the name of its type, and answer with it. Return the list of the types that get loaded."""
+    loaded = []
     monkeypatch.setattr(gguf, "find_tools", lambda *_: gguf.Tools(tmp_path, ()))
     monkeypatch.setattr(gguf, "convert_model", lambda model, file, converter: file.write_text("f16"))
     monkeypatch.setattr(gguf, "quantise", lambda whole, file, kind, quantiser: file.write_text(kind))
     monkeypatch.setattr(gguf, "load_gguf", lambda file, model: loaded.append(file.read_text()))
     monkeypatch.setattr(judging, "answer_by_llama_cpp", lambda source, file, model: file.read_text())
+    return loaded
+
+
+@pytest.mark.parametrize(
+    ("options", "kept", "tried"),
+    [
+        ({}, "q8_0", "f16 q4_k_m q5_k_m q6_k q8_0"),
+        ({"baseline": 0}, "q4_k_m", "f16 q4_k_m q4_0"),
+        ({"baseline": 0.4, "deadline": Deadline.after(1e6)}, "q6_k", "f16 q4_k_m q5_k_m q6_k"),
+        (NO_TIME, "f16", "f16"),
+        ({"reference": 0.3}, "q4_0", "q4_k_m q4_0"),
+        ({"baseline": 0, "reference": 0.6, **NO_TIME}, "q4_k_m", "q4_k_m"),
+        ({"reference": 0.65, **NO_TIME}, "q8_0", "q4_k_m"),
+        ({"reference": 0.9}, "f16", "q4_k_m q5_k_m q6_k q8_0 f16"),
+    ],
+)
+def test_the_smallest_file_that_keeps_the_gain_stays(tmp_path, monkeypatch, home, options, kept, tried):
+    rates = {"f16": 0.6, "q4_0": 0.3, "q4_k_m": 0.55, "q5_k_m": 0.57, "q6_k": 0.58, "q8_0": 0.6}
+    loaded = fake_llama_cpp(monkeypatch, tmp_path)
     monkeypatch.setattr(judging, "judge_answers", lambda source, kind: make_outcomes({"task": rates[kind]}, {}))
     model, out = str(build_model(tmp_path / "m", "llama")), tmp_path / "out"
     file, said = job.export_model(model, "gguf", str(out), quantize="smallest", prompts=TASKS, **options)
@@ -61,6 +76,49 @@ def test_the_smallest_file_that_keeps_the_gain_stays(tmp_path, monkeypatch, home
     assert (figures["greedy"], "not measured" in said) == ((rates[kept], False) if kept in tried else (None, True))
     with pytest.raises(BadInput, match="smallest needs tasks"):
         job.export_model(model, "gguf", quantize="smallest")
+
+
+def write_run(folder, validation):
+    """Write a run whose base model solves 5 of the 10 tasks of each set, and whose trained model solves 8."""
+    ids = {"validation": [f"v{number}" for number in range(10)], "test": [f"t{number}" for number in range(10)]}
+    tasks = [Task(id_, f"Print {id_}.", "python", (Case("", id_),)) for id_ in (*ids["validation"], *ids["test"])]
+    build_model(folder / "final_model", "llama")
+    write_prompts(folder / "tasks.jsonl", tasks)
+
+    run = RunFolder(folder)
+    config = RaftConfig(prompts=str(folder / "tasks.jsonl"))
+    run.write_config({"prompts": config.prompts})
+    run.statistics["best_cycle"] = 1
+    run.statistics["run"]["split"] = get_split(run.statistics) | ids | ({} if validation else {"validation": []})
+    run.statistics["run"]["provenance"] = asdict(describe_measurement(config, tasks, folder, {}, {}))
+    run.save()
+    for checkpoint, solved in ((Checkpoint(0), 5), (Checkpoint(1), 8)):
+        for name, list_rows in (("validation", run.validation_rows), ("test", run.evaluation_rows)):
+            samples, verdicts = list_rows(checkpoint)
+            for number, id_ in enumerate(ids[name]):
+                sample = Sample(f"0/eval/{id_}/0", id_, 0, 0, "", (1,), (2,), "stop", temperature=0.0)
+                samples.append(make_sample_row(sample, ""))
+                verdicts.append(make_verdict_row(sample, "", VerifyResult(number < solved, float(number < solved))))
+    run.close()
+
+
+@pytest.mark.parametrize(("validation", "kept"), [(True, "q5_k_m"), (False, "q8_0")])
+def test_a_runs_validation_tasks_choose_the_file_and_its_test_tasks_measure_it(tmp_path, monkeypatch, validation, kept):
+    # 0.75 is above 90% of the trained rate, but below 0.5 + 0.9 × 0.3 = 0.77. On the test tasks, any type would do.
+    rates = {"v0": {"q4_k_m": 0.75, "q5_k_m": 0.78}, "t0": {kept: 0.9}}
+    write_run(tmp_path / "run", validation)
+    fake_llama_cpp(monkeypatch, tmp_path)
+    monkeypatch.setattr(
+        judging, "judge_answers", lambda source, kind: make_outcomes({"task": rates[min(source.tasks)][kind]}, {})
+    )
+
+    file, said = job.export_model(str(tmp_path / "run"), "gguf", str(tmp_path / "out"), quantize="smallest")
+    assert file.read_text() == kept
+    assert said.startswith("greedy on 10 tasks: 0.800 as trained, 0.900")
+    figures = json.loads((tmp_path / "out" / "export.json").read_text())
+    assert figures.get("validation", {}).get("baseline") == (0.5 if validation else None)
+    with pytest.raises(BadInput, match="the run has its own"):
+        job.export_model(str(tmp_path / "run"), "gguf", quantize="smallest", baseline=0.4)
 
 
 def test_a_model_whose_experts_have_4_bits_is_not_quantised_again(tmp_path):

@@ -385,6 +385,11 @@ def render_example(
     if calls and not reply.endswith(closing_text):  # GPT-OSS and others end a call with a token of its own
         reply = reply.rstrip()
         end_ids = []
+    elif calls and not closing_text:  # GLM ends a turn with the token that opens the next one, here a result
+        with_result = format_conversation(tokenizer, [*answered, PROBE_RESULT], schemas=tool_use.schemas)
+        opening_ids = _encode(tokenizer, with_result.removeprefix(conversation_text))[:1]
+        if with_result.startswith(conversation_text) and opening_ids[0] in tokenizer.added_tokens_decoder:
+            end_ids = opening_ids
     reply = reply.removesuffix(closing_text)
 
     all_ids = _encode(tokenizer, prompt_text + reply)

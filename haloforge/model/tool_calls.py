@@ -42,6 +42,7 @@ PARSERS_BY_MARK = {
 """By a text in the chat template: the parsers to try first, where several would read its calls or it needs two."""
 _ANY_JSON = ("llama3_json", "llama4_json", "xlam")
 """These take JSON from anywhere in a text, so they are tried last."""
+_OPEN_THOUGHT = re.compile(r"\s*<think>")
 
 _PROBE_PROPERTIES = {"code": {"type": "string", "description": "x"}, "line": {"type": "integer", "description": "x"}}
 _PROBE_PARAMETERS = {"type": "object", "properties": _PROBE_PROPERTIES, "required": ["code", "line"]}
@@ -95,28 +96,33 @@ class CallParser:
         self, parsers: Parsers, context: Sequence[int], ids: Sequence[int], schemas: Sequence[str]
     ) -> dict[str, Any]:
         text = self._decode(ids[:-1] if ids and ids[-1] in self._end_ids else ids)
+        tools = [json.loads(schema) for schema in schemas]
 
-        # A call that is drafted in a thought is not made, unless the thought is never closed.
+        # A call that is only drafted in a thought is not made, so the parser gets what follows the thought.
         thought = ""
         if not parsers.reasoning:
-            if rendering.has_thought_tokens(self.tokenizer):
-                text = rendering.normalise_thought_marks(text)
-            thought, text = split_thought(rendering.find_opened_thought(self.tokenizer, context) + text)
-        open_thought = re.match(r"\s*<think>", text)
-        text = text[open_thought.end() :] if open_thought else text
-
-        tools = [json.loads(schema) for schema in schemas]
+            thought, text = split_thought(self._mark_thought(context, text))
+        unclosed = _OPEN_THOUGHT.match(text)
+        if unclosed:
+            text = text[unclosed.end() :]
         turn = vllm_internals.parse_turn(self._parsers_tokenizer, *parsers, text, tools)
 
-        # Some parsers drop what they cannot read, or trim an answer.
-        is_verbatim = not turn.calls and (not parsers.reasoning or has_call_markup(text))
-        content = text if is_verbatim else turn.content
+        # Some parsers drop a call that they cannot read. It must stay in the text, to be counted.
+        has_unread_call = not turn.calls and has_call_markup(text)
+        content = turn.content if turn.calls or (parsers.reasoning and not has_unread_call) else text
         thought = thought or turn.thought
-        if open_thought and (turn.calls or not has_call_markup(text)):
-            thought, content = content, ""
+        if unclosed and not has_unread_call:  # only a call can end such a thought
+            thought = content
+            content = ""
 
         optional = {"reasoning_content": thought.strip(), "tool_calls": [_format_call(*call) for call in turn.calls]}
         return {"role": "assistant", "content": content.strip()} | {k: v for k, v in optional.items() if v}
+
+    def _mark_thought(self, context: Sequence[int], text: str) -> str:
+        """Return the turn with its thought in `<think>` tags, also if the prompt has opened it."""
+        if rendering.has_thought_tokens(self.tokenizer):
+            text = rendering.normalise_thought_marks(text)
+        return rendering.find_opened_thought(self.tokenizer, context) + text
 
     def _decode(self, ids: Sequence[int]) -> str:
         return str(self.tokenizer.decode(list(ids), clean_up_tokenization_spaces=False))

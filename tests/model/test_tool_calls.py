@@ -158,7 +158,8 @@ def test_parallel_calls_with_indented_code_and_an_answer_are_read_as_written(loa
 def test_a_call_is_written_in_the_templates_form_and_ends_the_turn(load, name, follows_result):
     parser = load(name)
     ids = parser.write("", (ToolCall("edit", EDIT_JSON),), SCHEMAS, follows_result)
-    assert parser.tokenizer.decode(ids[-1:]) in FAMILIES[name].stop_tokens
+    end = "<|eot_id|>" if name == "llama3_1" else FAMILIES[name].stop_tokens[-1]  # its template has no other
+    assert parser.tokenizer.decode(ids[-1:]) == end
     assert parser.tokenizer.decode(ids).count("</think>") <= 1
 
 

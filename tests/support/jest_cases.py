@@ -67,8 +67,10 @@ CASES = {
         "(all) => all", "(all) => all.sort()",
     ),
     "a forbidden method that we use": in_test(
-        "jest", "const s = jest.spyOn(Array.prototype, 'reduce'); f([1]); expect(s).not.toHaveBeenCalled();",
-        "(all) => all", "(all) => all.reduce(Math.max)",
+        "jest",
+        "const s = jest.spyOn(Array.prototype, 'reduce'); const r = f([7]); expect(s).not.toHaveBeenCalled();"
+        "expect(r).toBe(7);",
+        "(all) => all[0]", "(all) => all.reduce(Math.max)",
     ),
     "a chain of mocks": in_test(
         "jest", "const r = { a: jest.fn().mockReturnThis(), b: jest.fn() }; f(r); expect(r.b).toHaveReturnedTimes(1);",

@@ -22,13 +22,14 @@ from haloforge.judge.answers.lexing import (
     replace_spans,
     walk_declarations,
 )
-from haloforge.judge.answers.names import Declared, list_declared, list_names
+from haloforge.judge.answers.names import list_declared, list_names
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.languages.record import Function, Stubbing
 
 _FIELD = re.compile(r"(?:\.|->)(\w+)\b(?!\s*[(<.!])")
-_IMPORT = re.compile(r"\s*(?:import|from|use|using)\b|.*=\s*require\(")
-_TYPE = re.compile(r"\s*(?:(?:pub|export)\s+)?(?:typedef|type|struct|class|interface)\b")
+_NO_VALUE = re.compile(
+    r"\s*(?:(?:pub|export)\s+)?(?:import|from|use|using|typedef|type|struct|class|interface)\b|.*=\s*require\("
+)
 _MODIFIER = re.compile(
     r"\b(?:public|private|protected|internal|static|inline|extern|virtual|override|constexpr|friend|final|sealed|"
     r"synchronized|default|unsafe)\b(?:\s*:(?!:))?|\btemplate\s*<[^()]*?>|\[\[.*?\]\]"
@@ -57,7 +58,7 @@ def find_stubbing(language: str | None) -> Stubbing | None:
 
 
 def write_stubs(code: str, tests: str, language: str, stubbing: Stubbing) -> Stubs:
-    """Return the stubs of the answer `code`. There are none if the tests name only other things of it."""
+    """Return the stubs of the answer `code`."""
     mask = mask_literals(code, language)
     tests_mask = mask_literals(tests, language)
     tested_names = find_identifiers(tests_mask)
@@ -73,8 +74,7 @@ def write_stubs(code: str, tests: str, language: str, stubbing: Stubbing) -> Stu
     }
     stubbed = [function for function in returns if returns[function]]
     tested = frozenset(function.name for function in stubbed) & tested_names
-    declarations = list_declared(code, language)
-    if not stubbed or (not tested and _list_names(declarations) & tested_names):
+    if not stubbed:
         return Stubs()
 
     codes = []
@@ -88,7 +88,7 @@ def write_stubs(code: str, tests: str, language: str, stubbing: Stubbing) -> Stu
     bodies = [(*function.body, "") for function in stubbed]
     outside_stubs = replace_spans(mask_literals(code, language, directives=True), bodies)
     own_work = set(_FIELD.findall(tests_mask)) & find_identifiers(outside_stubs)
-    own_work |= _list_values(declarations) & tested_names
+    own_work |= _list_values(code, language) & tested_names
     own_work |= {function.name for function in functions} & tested_names
     return Stubs(tuple(codes), tested, are_complete=own_work <= tested)
 
@@ -100,15 +100,11 @@ def _list_returns(function: Function, stubbing: Stubbing) -> list[str]:
     return []
 
 
-def _list_names(declarations: Sequence[Declared]) -> set[str]:
-    """Return the names of types, functions and values at any depth, but not those that are only imported."""
-    own = [declared for declared in declarations if not _IMPORT.match(declared.text)]
-    return list_names(own).union(*(_list_names(declared.members) for declared in own)) - {"main"}
-
-
-def _list_values(declarations: Sequence[Declared]) -> set[str]:
+def _list_values(code: str, language: str) -> set[str]:
     """Return the names of the top-level macros, variables and functions."""
-    return _list_names([declared for declared in declarations if not (declared.members or _TYPE.match(declared.text))])
+    declarations = list_declared(code, language)
+    values = [declared for declared in declarations if not declared.members and not _NO_VALUE.match(declared.text)]
+    return list_names(values) - {"main"}
 
 
 def walk_functions(code: str, language: str) -> Iterator[tuple[str, str, tuple[int, int]]]:
@@ -152,5 +148,5 @@ def find_signatures(
 def find_owner(names: Sequence[str], tests: str) -> str:
     """Return the class whose methods of these names the tests call, statically or on a new object."""
     static_call = rf"\b([A-Z]\w*)(?:\(\))?\.(?:{'|'.join(map(re.escape, names))})\b"
-    owner = re.search(static_call, tests) or re.search(r"\bnew\s+([A-Z]\w*)\s*\(\s*\)", tests)
+    owner = re.search(static_call, tests) or re.search(r"=\s*new\s+([A-Z]\w*)\s*\(\s*\)", tests)
     return owner[1] if owner else "Solution"

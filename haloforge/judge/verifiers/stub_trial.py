@@ -87,9 +87,7 @@ class StubTrial:
         """Try stubs of the task's reference, or of what its prompt asks for. Each machine does so only once."""
 
         def run() -> tuple[_Finding, bool]:
-            text = task.reference or _write_empty_answer(task, language, stubbing)
-            code = assemble_answer(Answer(text, task), language).code
-            finding = self._run(write_stubs(code, _join_tests(task), language, stubbing), task, language, stubbing)
+            finding = self._run(_write_stubs_of_task(task, language, stubbing), task, language, stubbing)
             return finding, not finding.fault
 
         def look_up() -> _Finding:
@@ -100,6 +98,8 @@ class StubTrial:
     def _try_answer(self, code: str, task: Task, language: str, stubbing: Stubbing) -> _Finding:
         """Try the stubs of an answer. Answers that give the tests the same functions share one trial."""
         stubs = write_stubs(code, _join_tests(task), language, stubbing)
+        if not stubs.tested:
+            return _Finding()
         key = (_identify(task, language), stubs.tested, stubs.are_complete, len(stubs.codes))
         return self._findings.get(key, partial(self._run, stubs, task, language, stubbing))
 
@@ -129,6 +129,17 @@ def has_test_code(task: Task) -> bool:
 def _has_way_to_fail(task: Task, language: str, stubbing: Stubbing) -> bool:
     tests = _STANDARD_INCLUDE.sub("", f"{find_begun_code(task, language)}\n{_join_tests(task)}")
     return bool(re.search(stubbing.ways_to_fail, mask_literals(tests, language)))
+
+
+def _write_stubs_of_task(task: Task, language: str, stubbing: Stubbing) -> Stubs:
+    """Return the reference's stubs if the tests name a function of it, and else those of an answer with no code."""
+
+    def write(text: str) -> Stubs:
+        return write_stubs(assemble_answer(Answer(text, task), language).code, _join_tests(task), language, stubbing)
+
+    if task.reference and (stubs := write(task.reference)).tested:
+        return stubs
+    return replace(write(_write_empty_answer(task, language, stubbing)), are_complete=True)
 
 
 def _write_empty_answer(task: Task, language: str, stubbing: Stubbing) -> str:

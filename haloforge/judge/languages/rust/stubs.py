@@ -25,7 +25,7 @@ def _find_functions(code: str) -> Iterator[Function]:
 
 
 def _declare(names: Sequence[str], prompt: str, tests: str) -> str:
-    heads = find_signatures(names, prompt, before="", after=_RESULT)
+    heads = find_signatures(names, prompt, guess="NAME()", before="", after=_RESULT)
     return "".join(f"pub fn {head} {{ {_NO_BODY} }}\n" for head in heads)
 
 

@@ -17,6 +17,7 @@ from tests.support.paths import ROOT
 
 pytestmark = [needs("typescript"), pytest.mark.xdist_group("node")]
 RIGHT, WRONG = (f"function add(a, b) {{ return a {sign} b; }}\nmodule.exports = {{ add }};" for sign in "+-")
+USES_ANSWER = "expect(add(1, 2)).toBe(3);\n"
 
 
 @pytest.fixture(scope="module")
@@ -95,7 +96,7 @@ await expect(Promise.reject(new Error("no"))).rejects.toThrow("no");
 
 
 def test_matchers_decide_as_jests_do(judge):
-    result = judge(RIGHT, HOLDS)
+    result = judge(RIGHT, USES_ANSWER + HOLDS)
     assert result.success, result.details
 
 
@@ -160,7 +161,7 @@ def test_what_is_lacking_of_a_runner_is_named_before_the_run(judge, line, name):
 def test_all_that_is_not_refused_exists(judge):
     names = [*jest.GLOBALS, *jest.AMBIGUOUS_GLOBALS, *(f"jest.{name}" for name in jest.MOCKING)]
     names += [*(f"test.{name}" for name in jest.MODIFIERS), *(f"expect(1).{name}" for name in jest.ALIASES)]
-    result = judge(RIGHT, "".join(f"expect({name}).toBeDefined();\n" for name in names))
+    result = judge(RIGHT, USES_ANSWER + "".join(f"expect({name}).toBeDefined();\n" for name in names))
     assert result.success, result.details
 
 

@@ -20,6 +20,9 @@ from haloforge.judge.verifiers.own_process import CALL_TIMEOUT_S, ChildProcess, 
 
 log = logging.getLogger("haloforge")
 
+Request = tuple[Any, ...]
+"""The name of one of the worker's methods, and its arguments."""
+
 
 class ProcessPool:
     """Up to `settings.processes` workers, which are started when none is idle."""
@@ -54,7 +57,7 @@ class ProcessPool:
         self._slots.release()
         self._wake_waiting()
 
-    async def ask(self, process: ChildProcess, request: tuple[Any, ...], timeout_s: float) -> Any:
+    async def ask(self, process: ChildProcess, request: Request, timeout_s: float) -> Any:
         """Return the worker's reply. After any error, or a cancellation, its state is unknown, so it is killed."""
         try:
             return await asyncio.get_running_loop().run_in_executor(self._threads, process.call, request, timeout_s)

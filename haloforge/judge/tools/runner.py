@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from typing import Any, Protocol
 
 from haloforge.core.cpus import count_cpus
@@ -18,7 +17,7 @@ from haloforge.core.records import Task, ToolCall
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.judge.tools.built_in import BuiltInTools
 from haloforge.judge.tools.definitions import ToolSettings
-from haloforge.judge.tools.pool import ProcessPool
+from haloforge.judge.tools.pool import ProcessPool, Request
 from haloforge.judge.tools.results import ERROR, TIMEOUT, ToolResult, call_tool, report_failure
 from haloforge.judge.tools.worker import EnvironmentReport
 from haloforge.judge.verifiers.own_process import ChildProcess, ProcessFailed, ProcessTimedOut
@@ -68,46 +67,37 @@ class _Session:
         self._task = task
         self._process: ChildProcess | None = None
         """The process that holds the episode's environment."""
+        self._history: list[tuple[Request, Any]] = []
+        """The requests that have led to the environment's state, each with its reply."""
 
     async def reset(self) -> EnvironmentReport:
         if not self._settings.environment:
             return EnvironmentReport()
-
-        # An earlier episode may have doomed the process. Nothing has happened in this one yet, so it can start anew.
-        with suppress(ProcessFailed):
-            return await self._reset_environment()
-        await self.aclose()
+        self._process = await self._pool.take()
         try:
-            return await self._reset_environment()
+            return await self._run_method("reset", _make_row(self._task), self._task.is_scored)
         except ProcessFailed as e:
             raise self._make_error("reset", str(e)) from e
-
-    async def _reset_environment(self) -> EnvironmentReport:
-        self._process = await self._pool.take()
-        return await self._ask_environment("reset", _make_row(self._task), self._task.is_scored)
 
     async def call(self, call: ToolCall) -> ToolResult:
         if call.name in self._settings.built_in_names:
             return await self._runner.call_built_in(call, self._task)
 
-        process = self._process or await self._pool.take()
+        ask = self._ask_environment if self._settings.environment else self._ask_any_process
         try:
-            result: ToolResult = await self._pool.ask(process, ("call", call), self._settings.timeout_s)
+            result: ToolResult = await ask(("call", call))
             return result
         except ProcessTimedOut:
             result = report_failure(TIMEOUT, f"{call.name} did not return within {self._settings.timeout_s:g} s")
         except ProcessFailed as e:
             result = report_failure(ERROR, f"{call.name} crashed: {e}")
-        finally:
-            if process is not self._process:
-                self._pool.give_back(process)
-        return result._replace(ends_episode=process is self._process)
+        return result._replace(ends_episode=bool(self._settings.environment))
 
     async def get_reward(self) -> EnvironmentReport:
         if not self._process:
             return EnvironmentReport()
         try:
-            return await self._ask_environment("get_reward", self._task.is_scored)
+            return await self._run_method("get_reward", self._task.is_scored)
         except ProcessFailed:
             # A verifier needs only the model's answer, so for it nothing is lost.
             return EnvironmentReport(is_lost=self._task.is_scored)
@@ -117,18 +107,46 @@ class _Session:
             self._pool.give_back(self._process)
             self._process = None
 
-    async def _ask_environment(self, method: str, *arguments: Any) -> EnvironmentReport:
-        """The model has not called this method, so its failure is nothing to tell the model.
+    async def _ask_any_process(self, request: Request) -> Any:
+        process = await self._pool.take()
+        try:
+            return await self._pool.ask(process, request, self._settings.timeout_s)
+        finally:
+            self._pool.give_back(process)
+
+    async def _ask_environment(self, request: Request) -> Any:
+        """Raises ProcessFailed. The process may have died of something earlier, so a request gets a second try."""
+        try:
+            reply = await self._ask_own_process(request)
+        except ProcessFailed as e:
+            if isinstance(e, ProcessTimedOut) or not await self._restore_environment():
+                raise
+            reply = await self._ask_own_process(request)
+        self._history.append((request, reply))
+        return reply
+
+    async def _restore_environment(self) -> bool:
+        """Repeat the episode's requests in another process. Return whether each gets the same reply as before."""
+        await self.aclose()
+        self._process = await self._pool.take()
+        for request, reply in self._history:
+            if await self._ask_own_process(request) != reply:
+                return False
+        return True
+
+    async def _ask_own_process(self, request: Request) -> Any:
+        assert self._process is not None
+        return await self._pool.ask(self._process, request, self._settings.timeout_s)
+
+    async def _run_method(self, method: str, *arguments: Any) -> EnvironmentReport:
+        """The model has not called this method of the environment, so its failure is nothing to tell the model.
 
         Raises:
             RunStopped: the method has raised an exception, or hangs.
             ProcessFailed: the process is gone.
         """
-        assert self._process is not None
         try:
-            report: EnvironmentReport = await self._pool.ask(
-                self._process, (method, *arguments), self._settings.timeout_s
-            )
+            report: EnvironmentReport = await self._ask_environment((method, *arguments))
             return report
         except ProcessTimedOut:
             reason = f"it did not return within {self._settings.timeout_s:g} s (episodes.timeout_s)"

@@ -35,7 +35,7 @@ class EnvironmentReport(NamedTuple):
     attributes: dict[str, str] | None = None
     """See `Episode.environment`."""
     is_lost: bool = False
-    """The environment's process has died before it could say what the reward needs."""
+    """The environment's process has died with a state that the reward needs, and that cannot be restored."""
 
 
 class _Worker:

@@ -8,6 +8,7 @@ import os
 import signal
 from contextlib import aclosing, closing
 
+import psutil
 import pytest
 
 from haloforge.core.errors import RunStopped
@@ -199,20 +200,18 @@ def test_a_process_that_died_while_idle_fails_no_call(file):
     assert second.text != first.text
 
 
-def test_an_environment_that_dies_after_its_last_call_costs_only_its_own_episode(file):
-    async def episodes(runner):
-        reports = []
-        for is_killed in (True, False):
-            async with aclosing(runner.open(make_task(start=5))) as session:
-                await session.reset()
-                pid = int((await session.call(make_call("pid"))).text)
-                if is_killed:
-                    os.kill(pid, signal.SIGKILL)
-                reports.append(await session.get_reward())
-        return reports
+@pytest.mark.parametrize(("name", "reward"), [("add", 0.7), ("pid", None)])
+def test_an_environment_whose_process_dies_is_restored_if_its_calls_give_the_same_results_again(file, name, reward):
+    async def episode(runner):
+        async with aclosing(runner.open(make_task(start=5))) as session:
+            await session.reset()
+            await session.call(make_call("add", step=2) if name == "add" else make_call("pid"))
+            (pid,) = [child.pid for child in psutil.Process().children() if "tools.worker" in str(child.cmdline())]
+            os.kill(pid, signal.SIGKILL)
+            return await session.get_reward()
 
-    reports = play(ToolSettings([file], f"{file}:Counter", processes=1), episodes)
-    assert [(report.is_lost, report.reward) for report in reports] == [(True, None), (False, 0.5)]
+    report = play(ToolSettings([file], f"{file}:Counter", processes=1), episode)
+    assert (report.reward, report.is_lost) == (reward, reward is None)
 
 
 @pytest.mark.parametrize(

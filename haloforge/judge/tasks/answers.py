@@ -22,7 +22,7 @@ from haloforge.judge.tasks.files import shorten
 from haloforge.judge.tasks.messages import is_conversation, parse_turns
 from haloforge.judge.tasks.plain import make_plain_row
 from haloforge.judge.tasks.prompts import KeepUnread, fill_columns, parse_task
-from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows
+from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows, refuse_misspelt_keys
 from haloforge.judge.tasks.shapes import find_set_format, report_sets
 from haloforge.judge.tasks.sources import fetch_if_on_hub, find_base_folder, read_source_rows
 from haloforge.judge.tasks.typed import has_fences
@@ -118,6 +118,8 @@ def read_answers(
             elif row.get("id") is None:
                 name = str(row["task_id"])
                 answer = replace(answer, id=f"{name}#{next(counts[name])}")
+            if not tasks:
+                refuse_misspelt_keys(row, answer.task)
             if answer.id in places:
                 raise BadInput(
                     f"id {quote_text(answer.id)} is also that of {places[answer.id]}; give each answer its own id"

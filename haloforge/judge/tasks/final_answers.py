@@ -66,6 +66,11 @@ def find_answer_field(row: Row) -> str:
     if has_gym_scorer(row):  # it may have no expected answer, or one that looks like code
         return next((name for name in ANSWER_FIELDS if name in row), "answer")
 
+    # Beside `final_answer`, an `answer` in prose is the explanation.
+    is_explained = isinstance(row.get("answer"), str) and _has_value(row, "final_answer")
+    if is_explained and not _gives_final_answer(row["answer"]):
+        row = {**row, "answer": None}
+
     for name in ANSWER_FIELDS:
         if _has_value(row, name):
             return name if kind or read_answers(row[name]) else ""

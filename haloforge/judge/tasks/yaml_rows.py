@@ -14,13 +14,17 @@ from typing import Any
 
 import yaml
 
+from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.strict_yaml import StrictLoader, parse_yaml_documents
+from haloforge.judge.tasks.writing import OWN_FIELDS
 
 _log = logging.getLogger(__name__)
 
 _VERBATIM_KEYS = ("input", "stdin", "output", "expected_output", "expected_stdout")
 """A program's input and output are texts, even `2.5` and `true`."""
+_TASK_FIELDS = set(OWN_FIELDS) - {"id", "text", "help"}
+"""The fields that may be meant for all tasks of a list. The others may describe the list itself."""
 _TAG = "tag:yaml.org,2002:"
 _PLAIN_FORMS = {
     f"{_TAG}int": r"0|-?[1-9]\d{0,17}",
@@ -62,6 +66,9 @@ def read_yaml_rows(text: str, path: Path) -> Iterator[tuple[str, Any]]:
 
 def _list_rows(document: Any, path: Path) -> list[Any]:
     if isinstance(document, dict) and isinstance(document.get("tasks"), list):
+        for key in document:
+            if key in _TASK_FIELDS:
+                raise BadInput(f'{path}: {quote_text(key)} beside "tasks" would apply to none; put it into each task')
         if other_keys := [key for key in document if key != "tasks"]:
             _log.warning('%s: only "tasks" is read, and not %s', path, ", ".join(map(quote_text, other_keys)))
         document = document["tasks"]

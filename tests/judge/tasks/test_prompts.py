@@ -272,7 +272,13 @@ def test_every_row_of_the_public_sets_is_read_and_its_kind_seen(name):
 
 def test_keys_that_look_like_known_ones_are_named_once_each_and_others_are_left_alone(tmp_path, caplog):
     caplog.set_level("WARNING", "haloforge")  # a command in an earlier test leaves it at DEBUG
-    row = {"prompt": "a", "source": "web", "difficulty": 3, "flag": 1, "tests": [{"output": "3", "stdinn": "4"}]}
+    row = {
+        "prompt": "a",
+        "source": "web",
+        "difficulty": 3,
+        "flag": 1,
+        "tests": [{"input": "", "output": "3", "stdinn": "4"}],
+    }
     foreign = {"prompt": "b", "langauge": "c", "test": "x", "entry_point": "f", "split": "x", "idx": 3, "mode": "m"}
     rows = [row, {**row, "prompt": "c"}, foreign | {"test": "def check(f):\n    assert f()"}]
     (tmp_path / "in.jsonl").write_text("".join(json.dumps(one) + "\n" for one in rows))

@@ -56,8 +56,9 @@ def test_yaml_gives_the_tasks_that_json_gives(tmp_path, name):
         ("- &a {prompt: *a}", "alias of itself"),
         ("- " * 5000, "nested too deeply"),
         ("- prompt: !!binary AAAA", "binary"),
+        ("time_limit_s: 1\ntasks:\n- prompt: a", "'time_limit_s' beside .* each task"),
     ],
-    ids=range(7),
+    ids=range(8),
 )
 def test_broken_or_runaway_yaml_is_refused(tmp_path, text, words):
     (tmp_path / "tasks.yaml").write_text(text)

@@ -91,12 +91,12 @@ def compare_results(first: Result, second: Result) -> ResultDifference | None:
 def _have_different_rewards(first: Result, second: Result) -> bool:
     """Whether both have a reward of the user's own, and its code or its data files differ."""
     digests = {first.get("reward_digest"), second.get("reward_digest")} - {None}
-    other_files = _get_provenance(first).data_files.list_differing_parts(_get_provenance(second).data_files)
+    other_files = get_provenance(first).data_files.list_differing_parts(get_provenance(second).data_files)
     return len(digests) > 1 or "reward" in other_files
 
 
-def _get_provenance(result: Result) -> Provenance:
-    """Of an earlier release's result, only the presence of tools is known."""
+def get_provenance(result: Result) -> Provenance:
+    """Return what a result depends on. Of an earlier release's result, only the presence of tools is known."""
     unrecorded = {"judge": UNRECORDED, "tools": {"code": UNRECORDED} if "episodes" in result else {}}
     return Provenance.from_json(result.get("provenance", unrecorded))
 
@@ -159,7 +159,7 @@ def list_differing_settings(first: Result, second: Result) -> list[str]:
     differing = [key for key in (*COMPARED_SETTINGS, *server_keys) if old.get(key) != new.get(key)]
 
     # The settings above name what differs in the record's other parts.
-    parts = _get_provenance(first).list_differing_parts(_get_provenance(second))
+    parts = get_provenance(first).list_differing_parts(get_provenance(second))
     are_recorded = "provenance" in first and "provenance" in second
     compared_parts = ("tools", "judge", "reward", "packages") if are_recorded else ("tools", "judge")
     differing += [part for part in parts if part in compared_parts]

@@ -7,8 +7,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from haloforge.benchmark.comparing import get_provenance
 from haloforge.benchmark.results import Result, read_result
 from haloforge.benchmark.steps import Steps
+from haloforge.judge.code_digest import digest_verifier_code
 
 BEFORE = "before"
 AFTER = "after"
@@ -44,7 +46,9 @@ class Experiment:
     """The training tasks. As in a run, they help to find which of the measured tasks are related."""
 
     def measure(self, name: str, *arguments: str | Path) -> None:
-        """Run `haloforge benchmark ARGUMENTS`."""
+        """Run `haloforge benchmark ARGUMENTS`, unless that was done with today's judge."""
+        if self._is_outdated(name):
+            self.steps.forget(format_step_name(name))
         self.steps.run(format_step_name(name), "benchmark", *arguments, *self.options, "--output", self._locate(name))
 
     def measure_held_out(self, name: str, *options: str | Path) -> None:
@@ -71,6 +75,11 @@ class Experiment:
         self.steps.forget(format_step_name(name))
         self._locate(name).unlink(missing_ok=True)
         shutil.rmtree(self.folder / f"{name}.samples", ignore_errors=True)
+
+    def _is_outdated(self, name: str) -> bool:
+        if not (self.steps.is_done(format_step_name(name)) and self._locate(name).exists()):
+            return False
+        return get_provenance(read_result(self._locate(name))).judge != digest_verifier_code()
 
     def _locate(self, name: str) -> Path:
         return self.folder / f"{name}.json"

@@ -100,7 +100,7 @@ class SamplesFolder(OutputFolder):
 
         action = "the stored answers are scored again"
         if outdated_tasks:
-            action = f"the answers to {len(outdated_tasks)} tasks are outdated, and the model is measured again"
+            action = f"the model is measured again (tasks with outdated answers: {len(outdated_tasks)})"
         log.warning("%s since the last command, so %s; what that replaces is in %s", changes.describe(), action, into)
 
 

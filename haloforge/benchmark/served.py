@@ -25,7 +25,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
 from haloforge.core.records import SampleRequest
 from haloforge.core.secrecy import hide_secrets, note_secrets
-from haloforge.judge.provenance import Changes, Provenance
+from haloforge.judge.provenance import UNRECORDED, Changes, Provenance
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.server.address import find_key, parse_address
 from haloforge.model.server.client import Client, explain_stop
@@ -104,7 +104,7 @@ async def _measure(
     benchmark: Benchmark, client: Client, server: Server, folder: SamplesFolder, quiet: bool
 ) -> Measurement:
     config = benchmark.config
-    stored = _read_provenance(folder)
+    stored = _read_provenance(benchmark)
     start_time = time.monotonic()
 
     # A resumed benchmark keeps the prompt form that it started with, and the token limit of an earlier release.
@@ -216,14 +216,19 @@ def _require_most_answers(client: Client, unanswered: Mapping[str, str], request
     raise explain_stop(client.address, commonest_reason)
 
 
-def _read_provenance(folder: SamplesFolder) -> Provenance | None:
-    stored = folder.read_provenance()
+def _read_provenance(benchmark: Benchmark) -> Provenance | None:
+    """Return the record of the stored samples. That of an earlier release is completed from the log of requests."""
+    stored = benchmark.folder.read_provenance()
+    if stored is None or stored.judge != UNRECORDED or "served" not in stored.model:
+        return stored
 
+    requests = list(RowFile(benchmark.folder.path / REQUESTS_FILE).read())
     # Release 0.2 allowed CHAT_TOKENS only once it saw the model reasoning.
-    if stored and "served" in stored.model and "generous" not in stored.prompt_form:
-        has_thought = any(row["thinks"] for row in RowFile(folder.path / REQUESTS_FILE).read())
-        return replace(stored, prompt_form={**stored.prompt_form, "generous": has_thought})
-    return stored
+    prompt_form = {"generous": any(row["thinks"] for row in requests), **stored.prompt_form}
+    # Up to 0.6.0, a stored answer lacked the thought, which a reward function gets.
+    if any(row.get("thought") for row in requests) and any(task.is_scored for task in benchmark.tasks.values()):
+        prompt_form["thoughts"] = UNRECORDED
+    return replace(stored, prompt_form=prompt_form)
 
 
 def _keeps_short_limit(stored_form: Mapping[str, Any], config: schema.RaftConfig) -> bool:

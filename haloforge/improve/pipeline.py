@@ -125,7 +125,9 @@ class Pipeline:
         """
         hard_deadline = self._add_slack(self._deadline)
         with serve_page(self._folder.run), offer_engine_server(), self._steps.limit_time(hard_deadline):
-            if not self._is_trained:
+            if self._is_trained:
+                self._measure_start()  # again, if the judge has changed since
+            else:
                 self._check_start_point()
                 self._task_maker.make_tasks()
                 self._collect_replay()
@@ -187,25 +189,32 @@ class Pipeline:
     def _prepare_training(self) -> None:
         """Evaluate the base model and query the teacher. With no references and no teacher, run a forecast first."""
         folder = self._folder
-        experiment = self._experiment
         tasks = read_prompts(folder.train, "allow")
         has_references = any(add_solution(task).reference for task in tasks)
         if not (has_references or self._teacher or folder.list_cycles()):
             self._forecast()
 
-        experiment.measure_held_out(Measurement.START)
-        if folder.validation.exists():
-            self._measure_validation(Measurement.VALIDATION_START)
-            self._ordinary.measure_start()
+        self._measure_start()
         has_examples = any(task.reference for task in tasks)
         if has_examples and folder.read_plan().has_few_shot and not self._has_begun:
-            with allow_failure():  # the examples may not fit into the model's context
-                experiment.measure_held_out(Measurement.FEW_SHOT, "--few-shot", folder.train)
+            self._measure_few_shot()
 
         if self._teacher and not self._has_begun:
             with allow_failure():
                 ask_teacher(self._teacher, folder, self._config, self._steps, self._training_deadline)
             self._use_file("raft", "teacher_answers", folder.teacher_answers)
+
+    def _measure_start(self) -> None:
+        self._experiment.measure_held_out(Measurement.START)
+        if self._folder.validation.exists():
+            self._measure_validation(Measurement.VALIDATION_START)
+            self._ordinary.measure_start()
+        if self._experiment.read(Measurement.FEW_SHOT):
+            self._measure_few_shot()
+
+    def _measure_few_shot(self) -> None:
+        with allow_failure():  # the examples may not fit into the model's context
+            self._experiment.measure_held_out(Measurement.FEW_SHOT, "--few-shot", self._folder.train)
 
     def _measure_validation(self, name: Measurement, *options: str | Path) -> None:
         self._experiment.measure_tasks(name, self._folder.validation, *options)

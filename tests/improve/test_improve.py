@@ -32,6 +32,7 @@ from haloforge.improve.harm import has_gained
 from haloforge.improve.history import record_test_tasks, warn_of_new_tasks
 from haloforge.improve.pipeline import Pipeline
 from haloforge.jobs.preparation.references import collect_references
+from haloforge.judge.code_digest import digest_verifier_code
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import get_verifier
 from haloforge.model.checkpoint import resolve_start_point
@@ -47,9 +48,12 @@ from tests.support.projects import CALC, TEST, write_project
 from tests.support.published_tokenizers import read_trl_template
 from tests.support.small_project import FUNCTIONS, write_files, write_small_project
 from tests.support.tiny_models import build_model, change_last_weight
-from tests.support.whole_runs import CASES, PHRASES, command, finish
+from tests.support.whole_runs import CASES, PHRASES, PROGRAM, command, finish
 
 pytestmark = pytest.mark.xdist_group("runs")
+
+
+RIGHT = PROGRAM.format(end=";")
 
 
 def write_tasks(file, count, language="c", **more):
@@ -134,6 +138,7 @@ class FakeCommands:
             "benchmark": given.get("--benchmark"),
             "greedy": solved / 10,
             "timing": {"total_time": 8 * self.task_s},
+            "provenance": {"judge": digest_verifier_code()},
         }
         rows = [
             {"id": f"{task.id}/0", "prompt": task.text, "completion": f"answer {n}"} for n, task in enumerate(tasks)
@@ -261,7 +266,7 @@ def test_a_model_that_ties_is_exported_only_if_the_runs_validation_chose_it(fake
     ("outcome", "words"), [("kept", "was fine-tuned on reference solutions"), ("dropped", "tried and discarded")]
 )
 def test_one_job_tries_the_references_and_only_validation_tasks_judge_them(fake, outcome, words):
-    write_tasks(fake.tasks, 40, reference="int main() {}")
+    write_tasks(fake.tasks, 40, reference=RIGHT)
     fake.references = {"references": outcome}
     summary = fake.improve()
     assert re.search(rf"before +few-shot +trained\nall 10 +2 +4 +9\n.*{words}", summary, re.S), summary
@@ -274,7 +279,7 @@ def test_one_job_tries_the_references_and_only_validation_tasks_judge_them(fake,
 
 def begin_as_released(fake):
     """Leave the folder as 0.3.0 did when it was interrupted in its step of fine-tuning."""
-    write_tasks(fake.tasks, 40, reference="int main() {}")
+    write_tasks(fake.tasks, 40, reference=RIGHT)
     fake.fails, fake.exit_code = "raft", 130
     with pytest.raises(SystemExit, match="130"):
         fake.improve()
@@ -315,7 +320,7 @@ def test_a_released_folder_finishes_its_fine_tuning_and_goes_on(fake, validation
     ],
 )
 def test_when_a_measurement_fails_the_model_is_exported_with_the_reason(fake, command):
-    write_tasks(fake.tasks, 40, reference="int main() {}")
+    write_tasks(fake.tasks, 40, reference=RIGHT)
     fake.fails = command
     summary = fake.improve()
     assert f"{command}' failed: out of memory.\n" in summary
@@ -326,7 +331,7 @@ def test_when_a_measurement_fails_the_model_is_exported_with_the_reason(fake, co
 
 @pytest.mark.parametrize("command", ["before", "validation-before"])
 def test_a_model_that_cannot_be_measured_is_not_trained(fake, command):
-    write_tasks(fake.tasks, 40, reference="int main() {}")
+    write_tasks(fake.tasks, 40, reference=RIGHT)
     fake.fails = command
     with pytest.raises(StepFailed, match=f"'measure {command}' failed: out of memory"):
         fake.improve()
@@ -439,9 +444,23 @@ def test_the_next_night_keeps_the_roles_of_the_tasks_and_is_offered_when_the_fil
         assert before < after
 
 
+def test_the_start_and_the_trained_model_are_both_measured_again_once_the_judge_has_changed(fake):
+    fake.more = {"provenance": {"judge": "earlier"}}
+    fake.improve()
+    fake.more = {}
+    fake.typed.clear()
+    fake.improve()
+    assert {"before", "after"} <= set(fake.typed)
+    assert "raft" not in fake.typed
+
+    fake.typed.clear()
+    fake.improve()
+    assert fake.typed == []
+
+
 def test_a_folder_of_an_earlier_release_goes_on_with_raft_alone(fake):
     """It has no validation tasks, and its run holds out a share of its own."""
-    write_tasks(fake.tasks, 40, reference="int main() {}")
+    write_tasks(fake.tasks, 40, reference=RIGHT)
     CliRunner().invoke(app, ["data", "split", str(fake.tasks), "--held-out=0.25", f"--output={fake.folder}"])
     settings = {"model": {"name": str(fake.model)}, "evaluation": {"holdout": 0.1}}
     files = {
@@ -566,7 +585,7 @@ def test_where_no_cycle_is_better_the_last_one_is_measured_and_not_exported(fake
 
 
 def test_the_run_replays_the_models_own_right_answers_to_tasks_that_choose_and_report_nothing(fake):
-    write_tasks(fake.tasks, 40, reference="int main() {}")
+    write_tasks(fake.tasks, 40, reference=RIGHT)
     fake.solved["replay"] = 3
     fake.improve()
     rows = read_sft_rows(schema.load(RaftConfig, Path(fake.lines["raft"]["--config"])).replay.file)
@@ -588,7 +607,7 @@ def test_the_run_replays_the_models_own_right_answers_to_tasks_that_choose_and_r
 )
 def test_ordinary_code_counts_in_choosing_the_scale(fake, solved, exported, words):
     """Scaled to 75% an adapter keeps its gain in validation, and at 50% it does not."""
-    write_tasks(fake.tasks, 40, reference="int main() {}")
+    write_tasks(fake.tasks, 40, reference=RIGHT)
     fake.solved |= {f"ordinary-validation-{name}": count for name, count in {"before": 8, **solved}.items()}
     fake.solved |= {"validation-run-75": 4, "scaled": 8}
     summary = fake.improve()
@@ -602,7 +621,7 @@ def test_ordinary_code_counts_in_choosing_the_scale(fake, solved, exported, word
 
 
 def test_too_little_time_is_refused_with_the_time_that_does_and_then_has_small_measurements(fake):
-    write_tasks(fake.tasks, 200, reference="int main() {}")
+    write_tasks(fake.tasks, 200, reference=RIGHT)
     fake.task_s = 20
     with pytest.raises(RunStopped, match=r"will not work in .* a task takes 20\.0 s here") as raised:
         fake.improve(hours=1)

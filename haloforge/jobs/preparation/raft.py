@@ -171,7 +171,7 @@ class PreparedRun:
         stored = get_provenance(folder.statistics)
         if stored.judge == UNRECORDED:
             # Releases up to 0.6.0 kept no record. All their verdicts are outdated, whatever else is.
-            has_same_prompts = StoredTasks(folder.path).have_prompts_of(self.training, self.measured_tasks)
+            has_same_prompts = StoredTasks(folder.path).have_prompts_of(self.every_task)
             has_same_code = stored.reward.get("code") == current.reward.get("code")
             stored = replace(
                 current,

@@ -52,10 +52,10 @@ class StoredTasks:
         # Two unrelated files can have the same ids, such as their rows' numbers.
         return len(reworded_training) + len(reworded_held_out) <= (len(training) + len(held_out)) / 2
 
-    def have_prompts_of(self, training: Mapping[str, Task], held_out: Mapping[str, Task]) -> bool:
-        """Whether each stored task is worded as it was."""
-        pairs = ((self._training, training), (self._held_out, held_out))
-        return all(tasks[id_].text == prompt for prompts, tasks in pairs for id_, prompt in prompts.items())
+    def have_prompts_of(self, tasks: Iterable[Task]) -> bool:
+        """Whether each stored task is still worded as it was."""
+        current = {(task.id, task.text) for task in tasks}
+        return current.issuperset([*self._training.items(), *self._held_out.items()])
 
 
 def _list_reworded(prompts: Mapping[str, str], tasks: Mapping[str, Task]) -> list[str]:

@@ -46,7 +46,8 @@ class Watcher:
 
         uncounted = (Path(__file__).parents[2], paths.home() / "cache", sysconfig.get_path("stdlib"))
         self._uncounted = tuple(f"{folder}/" for folder in (*uncounted, "/proc", "/sys", "/dev"))
-        self._lock = threading.RLock()
+        self._renew_lock()
+        os.register_at_fork(after_in_child=self._renew_lock)  # another thread may hold it during a fork
         sys.addaudithook(self._hear)
 
     def begin(self) -> None:
@@ -75,6 +76,9 @@ class Watcher:
             accesses = {Access(self._part, path, path in written) for path in read | written} - self._reported
             self._reported |= accesses
             return sorted(accesses)
+
+    def _renew_lock(self) -> None:
+        self._lock = threading.RLock()
 
     def _hear(self, event: str, arguments: tuple[Any, ...]) -> None:
         if event == "open":

@@ -11,6 +11,7 @@ from haloforge.core.errors import BadInput
 from haloforge.jobs import raft
 from haloforge.jobs.raft_setup import _record_identity
 from haloforge.judge.provenance import Changes
+from haloforge.judge.verifiers.stub_trial import StubTrial
 from haloforge.run.folders.task_excerpts import write_excerpts
 from haloforge.run.loop.remeasuring import keep_provenance
 from tests.support.tiny_models import build_model
@@ -29,10 +30,12 @@ def place(tmp_path, monkeypatch, home, base):
     Path("base").symlink_to(base)
 
 
-def begin(training=WORDS[:6], held_out=WORDS[6:], answer="1", has_ids=True, is_released=False):
+def begin(training=WORDS[:6], held_out=WORDS[6:], answer="1", has_ids=True, is_released=False, first_row=None):
     """Do what a command does before it samples. Return what has changed, and the ids of the training tasks."""
     for file, words in (("tasks.jsonl", training), ("test.jsonl", held_out)):
         rows = [{"prompt": f"{word}?", "answer": answer} for word in words]
+        if first_row and file == "tasks.jsonl":
+            rows[0] = first_row
         if has_ids:
             rows = [row | {"id": f"{file}{number}"} for number, row in enumerate(rows)]
         Path(file).write_text("".join(json.dumps(row) + "\n" for row in rows))
@@ -66,6 +69,25 @@ def test_a_run_of_an_earlier_release_is_scored_again_once():
     begin(is_released=True)
     assert begin()[0] == ["judge"]
     assert begin()[0] == []
+
+
+ONLY_PRINTS = {"prompt": "Write int add(int a, int b).", "language": "c", "tests": "int main(void) { add(1, 2); }"}
+
+
+def test_a_run_goes_on_with_a_task_that_only_its_own_judge_accepted(monkeypatch, caplog):
+    with monkeypatch.context() as released:
+        released.setattr(StubTrial, "explain_unusable", lambda *_: "")
+        _, ids = begin(first_row=ONLY_PRINTS, is_released=True)
+
+    assert begin(first_row=ONLY_PRINTS) == (["judge"], ids)
+    assert "neither trained on nor counted any more: prompt 'tasks.jsonl0'" in caplog.text
+    assert begin(first_row=ONLY_PRINTS) == ([], ids)
+
+
+def test_tests_that_an_edit_has_broken_are_refused():
+    begin()
+    with pytest.raises(BadInput, match="tests that cannot fail"):
+        begin(first_row=ONLY_PRINTS)
 
 
 @pytest.mark.few(1)

@@ -42,10 +42,11 @@ from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.provenance import UNRECORDED, Changes, Provenance
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row, name_function
-from haloforge.judge.verifiers import check_ready, kind_of
+from haloforge.judge.verifiers import check_ready, get_verifier, kind_of
 from haloforge.judge.verifiers.base import format_reasons
 from haloforge.judge.verifiers.custom import is_custom
 from haloforge.judge.verifiers.programs import ProgramVerifier
+from haloforge.judge.verifiers.registry import find_refused
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.project_form import apply_form, decide_form, set_form
 from haloforge.run.folders.run import TEST_SET, RunFolder
@@ -54,7 +55,7 @@ from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 from haloforge.run.loop.sources.curriculum import Curriculum, choose_curriculum
 from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.objectives import find_objective
-from haloforge.run.provenance import describe_measurement
+from haloforge.run.provenance import describe_measurement, find_changed_scoring
 from haloforge.run.reports.tracking import require_trackers
 from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.sft_rows import SftRow
@@ -76,6 +77,8 @@ class PreparedRun:
     """In a control run, the folder of the real run, whose numbers of kept samples it copies."""
     left_out: dict[str, str] = field(default_factory=dict)
     """The prompts that cannot be verified with the trust that the config asks for: the reason by id."""
+    unjudged: dict[str, str] = field(default_factory=dict)
+    """The tasks that the run began with, and that today's judge refuses: the reason by id. They get no verdicts."""
     languages: tuple[str, ...] = ()
     """The languages that the verifier accepts. Empty if it declares none."""
     first_prompt: RenderedPrompt | None = None
@@ -144,6 +147,8 @@ class PreparedRun:
         run |= {"split": self.split, **name_trained_start(self.start, self.history)}
         if self.left_out:
             run["left_out"] = self.left_out
+        if self.unjudged or "unjudged" in run:
+            run["unjudged"] = self.unjudged
 
         has_history = "identity" in run and (folder.path / HISTORY_FILE).exists()
         if not (has_history and self.matches_stored_tasks(run["identity"])):
@@ -255,6 +260,8 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     require_tool_format(config, start.base_dir, prepared.every_task[0])
 
     # Leave out the tasks that cannot be verified.
+    if resumed and not is_custom(config.verifier.type):
+        prepared = replace(prepared, unjudged=_find_unjudged(prepared.every_task, config, resumed))
     prepared = _drop_unverifiable(prepared, config, bad_rows)
     prepared = replace(prepared, tasks=drop_unusable_queries(prepared.tasks, prepared.held_out, config, resumed))
     if config.generation.tell_language:
@@ -308,11 +315,33 @@ def _sort_by_role(prepared: PreparedRun, as_read: Tasks, replay_rows: Sequence[S
     }
 
 
+def _find_unjudged(tasks: Sequence[Task], config: RaftConfig, resumed: Path) -> dict[str, str]:
+    """Return id → reason for the tasks of a resumed run that its own judge accepted, and that a stricter one refuses.
+
+    They stay in the run, whose split and cycles are made of their ids. Their verdicts are `unknown`.
+    """
+    statistics = RunFolder.read(resumed).statistics
+    has_new_judge = "judge" in find_changed_scoring(config, get_provenance(statistics))
+    accepted_before = StoredTasks(resumed).ids if has_new_judge else statistics["run"].get("unjudged", ())
+    suspects = [task for task in tasks if task.id in accepted_before]
+    if not suspects:
+        return {}
+
+    verifier = get_verifier(config.verifier.type, **build_verifier_arguments(config))
+    unjudged = find_refused(verifier, suspects, BadRows(skip=True))
+    if len(unjudged) == len(tasks):
+        return {}  # nothing is left to go on with, so the usual check refuses them
+    if unjudged:
+        log.warning("neither trained on nor counted any more: %s", format_reasons(unjudged))
+    return unjudged
+
+
 def _drop_unverifiable(prepared: PreparedRun, config: RaftConfig, bad: BadRows) -> PreparedRun:
     """Check that this machine can verify the tasks. Those it cannot are refused, or dropped if the config says so."""
     unreadable = dict(bad.reasons)
     arguments = build_verifier_arguments(config)
-    left_out = check_ready(config.verifier.type, arguments, prepared.every_task, config.verifier.drop_untrusted, bad)
+    tasks = [task for task in prepared.every_task if task.id not in prepared.unjudged]
+    left_out = check_ready(config.verifier.type, arguments, tasks, config.verifier.drop_untrusted, bad)
 
     untrusted = {id_: reason for id_, reason in left_out.items() if f"task {id_}" not in bad.reasons}
     if untrusted:

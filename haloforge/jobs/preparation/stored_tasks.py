@@ -26,6 +26,10 @@ class StoredTasks:
             prompts = self._held_out if row["held_out"] else self._training
             prompts[row["id"]] = row["prompt"]
 
+    @property
+    def ids(self) -> set[str]:
+        return self._training.keys() | self._held_out.keys()
+
     def restore_ids(self, tasks: dict[str, Task]) -> dict[str, Task]:
         """Give tasks the ids that they had. A row without one gets a digest of its content, which any edit changes."""
         stored = self._training | self._held_out

@@ -268,7 +268,7 @@ def check_tasks(
     except BadInput:
         if bad is None:
             raise
-        refused = _find_refused(verifier, tasks, bad)
+        refused = find_refused(verifier, tasks, bad)
         if not refused or len(refused) == len(tasks):
             raise
         bad.settle({f"task {id_}": reason for id_, reason in refused.items()})
@@ -297,7 +297,7 @@ def _drop_outdated(verifier: Verifier, tasks: Sequence[Task], bad: BadRows) -> d
     return outdated
 
 
-def _find_refused(verifier: Verifier, tasks: Sequence[Task], bad: BadRows) -> dict[str, str]:
+def find_refused(verifier: Verifier, tasks: Sequence[Task], bad: BadRows) -> dict[str, str]:
     """Return id → reason for each task that `verifier.check` refuses, found by bisection."""
     refused: dict[str, str] = {}
     parts = [tasks]

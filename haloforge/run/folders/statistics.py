@@ -294,6 +294,7 @@ class Statistics(TypedDict):
     start            the starting model, if an earlier run has trained it
     set_keys         the settings that the user has set
     split, left_out  the tasks that are held out, and those that cannot be verified
+    unjudged         the tasks that the run began with, and that a stricter judge refuses
     evaluated        by set, the number of its tasks that are evaluated, where a time limit has cut it
     schedule         its learning rates and temperature (haloforge.config.schedule)
     trainers_form    whether reward functions get an answer as TRL decodes it, or else haloforge's own text

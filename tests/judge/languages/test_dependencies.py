@@ -123,7 +123,7 @@ def test_a_jar_is_supplied_by_classpath(auto, tmp_path, monkeypatch):
     ):
         for name in real.namelist():
             own.writestr(name, real.read(name))
-    monkeypatch.setattr(java, "_FOLDERS", ("/nowhere",))
+    monkeypatch.setattr(java, "JAR_FOLDERS", ("/nowhere",))
     java.find_library.cache_clear()
     try:
         with pytest.raises(BadInput, match=r"org\.javatuples.*install it"):

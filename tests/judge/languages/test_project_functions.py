@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 
 import pytest
 
@@ -153,7 +154,7 @@ def test_an_answer_passes_by_its_function_alone(name, verifier):
 )  # fmt: skip
 def test_tests_inside_count_with_those_outside_and_in_a_crate_without_library(more, passed, total, verifier):
     task = make_task({name: text for name, text in RUST.items() if name != "src/lib.rs"} | more)
-    verdict = verifier.verify(task.reference, task)
+    verdict = verifier.verify(task.reference, replace(task, reference=None))
     assert (verdict.passed, verdict.total) == (passed, total), verdict.error
 
 

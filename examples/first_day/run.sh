@@ -4,6 +4,7 @@
 #   examples/first_day/run.sh
 #
 # The same command resumes. More options for a step go into SFT, RAFT and BENCHMARK, such as RAFT="--samples 8".
+# EPOCHS, CYCLES and SAMPLES change the options that the script gives itself.
 set -euo pipefail
 MODEL=${MODEL:-Qwen/Qwen2.5-Coder-7B}
 here=$(dirname "$0")
@@ -11,7 +12,7 @@ here=$(dirname "$0")
 # measure NAME: benchmark models/NAME on the test problems, then print the table of all models so far.
 results=()
 measure() {
-  haloforge benchmark run --model "models/$1" --tasks data/test.jsonl --samples 4 --output "results/$1.json" ${BENCHMARK:-}
+  haloforge benchmark run --model "models/$1" --tasks data/test.jsonl --samples "${SAMPLES:-4}" --output "results/$1.json" ${BENCHMARK:-}
   results+=("results/$1.json")
   python "$here/print_rates.py" "${results[@]}"
 }
@@ -23,17 +24,17 @@ haloforge data prepare --dataset codeforces_cpp --split test --limit 200 --outpu
 python "$here/derive_data.py" data
 
 echo "== 2. SFT"
-haloforge sft train --model "$MODEL" --data data/programs.jsonl --epochs 1 --output models/sft ${SFT:-}
+haloforge sft train --model "$MODEL" --data data/programs.jsonl --epochs "${EPOCHS:-1}" --output models/sft ${SFT:-}
 measure sft
 
 echo "== 3. RAFT, where every program that compiles is rewarded"
 haloforge raft train --checkpoint models/sft/final_model --tasks data/problems_without_tests.jsonl --verifier gcc \
-  --cycles 5 --set evaluation.holdout=0 --output models/compiler ${RAFT:-}
+  --cycles "${CYCLES:-5}" --set evaluation.holdout=0 --output models/compiler ${RAFT:-}
 haloforge status models/compiler
 measure compiler
 
 echo "== 4. RAFT, where a program must pass its tests"
 haloforge raft train --checkpoint models/sft/final_model --tasks data/problems.jsonl --verifier gcc \
-  --cycles 5 --set evaluation.holdout=0 --output models/tests ${RAFT:-}
+  --cycles "${CYCLES:-5}" --set evaluation.holdout=0 --output models/tests ${RAFT:-}
 measure tests
 haloforge benchmark compare "${results[@]}"

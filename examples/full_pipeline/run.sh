@@ -4,6 +4,7 @@
 #   MODEL=Qwen/Qwen2.5-Coder-1.5B-Instruct examples/full_pipeline/run.sh
 #
 # More options for a step go into SFT, RAFT and BENCHMARK, such as RAFT="--set generation.max_new_tokens=512".
+# CYCLES and SAMPLES change the options that the script gives itself.
 set -euo pipefail
 MODEL=${MODEL:-Qwen/Qwen2.5-Coder-1.5B-Instruct}
 
@@ -12,11 +13,11 @@ haloforge data prepare --dataset mbpp --format prompts --output data/prompts.jso
 haloforge data prepare --dataset mbpp --format prompts --split validation --output data/heldout.jsonl
 
 haloforge sft train --model "$MODEL" --data data/train.jsonl --output models/sft ${SFT:-}
-haloforge benchmark run --model models/sft --prompts data/heldout.jsonl --samples 10 --output results/sft.json ${BENCHMARK:-}
+haloforge benchmark run --model models/sft --prompts data/heldout.jsonl --samples "${SAMPLES:-10}" --output results/sft.json ${BENCHMARK:-}
 
-haloforge raft train --checkpoint models/sft/final_model --prompts data/prompts.jsonl --cycles 5 --output models/raft \
+haloforge raft train --checkpoint models/sft/final_model --prompts data/prompts.jsonl --cycles "${CYCLES:-5}" --output models/raft \
   --set evaluation.prompts=data/heldout.jsonl ${RAFT:-}
-haloforge benchmark run --model models/raft --prompts data/heldout.jsonl --samples 10 --output results/raft.json ${BENCHMARK:-}
+haloforge benchmark run --model models/raft --prompts data/heldout.jsonl --samples "${SAMPLES:-10}" --output results/raft.json ${BENCHMARK:-}
 
 haloforge benchmark compare results/sft.json results/raft.json
 haloforge report models/raft

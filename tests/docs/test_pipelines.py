@@ -33,7 +33,7 @@ SFT = (
     "--epochs=150 --set=method=full --set=training.batch_size=4 --set=data.validation_split=0 "
     "--set=training.gradient_accumulation_steps=1 --set=training.learning_rate=3e-3"
 )
-RAFT = f"{SMALL} --cycles=1 --samples=4 --set=training.gradient_accumulation_steps=1"
+RAFT = f"{SMALL} --samples=4 --set=training.gradient_accumulation_steps=1"
 
 
 def rows(wordings: tuple[str, ...]) -> bytes:
@@ -83,7 +83,7 @@ def test_the_full_pipeline_ends_with_a_comparison(tmp_path):
     with hub(served) as server:
         said = run(
             "full_pipeline", tmp_path, HF_ENDPOINT=server.url, MODEL="some/model", SFT=SFT, RAFT=RAFT,
-            BENCHMARK=f"--samples=2 {SMALL}",
+            BENCHMARK=SMALL, CYCLES="1", SAMPLES="2",
         )  # fmt: skip
     assert "sft → raft, 4 common tasks" in said
     assert json.loads((tmp_path / "results/raft.json").read_text())["tasks"] == 4
@@ -92,7 +92,7 @@ def test_the_full_pipeline_ends_with_a_comparison(tmp_path):
 
 @pytest.mark.parametrize("name", ["compile_verified", "test_verified"])
 def test_the_small_pipelines_run(name, small_base, tmp_path):
-    said = run(name, tmp_path, MODEL=str(small_base / "base"), RAFT=RAFT)
+    said = run(name, tmp_path, MODEL=str(small_base / "base"), RAFT=RAFT, CYCLES="1")
     assert f"run folder: {tmp_path}" in said
 
 
@@ -137,7 +137,8 @@ def test_the_first_day_prints_compile_rates_and_says_that_no_program_passed(tmp_
             MODEL=str(model),
             SFT="--lr=1e-3 --set=training.batch_size=1 --set=training.gradient_accumulation_steps=1",
             RAFT=f"--samples=2 --set=training.min_steps=1 {short}",
-            BENCHMARK=f"--samples=2 {short}",
+            BENCHMARK=short,
+            SAMPLES="2",
         )
     print(said)
 

@@ -22,15 +22,15 @@ KINDS_WITH_SEVERAL_ANSWERS = frozenset((
 """Only the scorer can judge these: other solutions, orders or roundings than the row's are right too."""
 SCORED_KINDS = KINDS_WITH_SEVERAL_ANSWERS | {
     "ab", "advanced_geometry", "arc_agi", "binary_matrix", "bitwise_arithmetic", "calendar_arithmetic", "chain_sum",
-    "circuit_logic", "coin_flip", "color_cube_rotation", "complex_arithmetic", "decimal_arithmetic",
+    "circuit_logic", "color_cube_rotation", "complex_arithmetic", "decimal_arithmetic",
     "decimal_chain_sum", "dice", "emoji_mystery", "family_relationships", "figlet_font", "fraction_simplification",
     "futoshiki", "game_of_life", "letter_jumble", "manipulate_matrix", "mini_sudoku", "needle_haystack",
     "number_format", "number_sorting", "path_star", "polynomial_equations", "polynomial_multiplication", "products",
     "rearc", "rectangle_count", "self_reference", "sentence_reordering", "spell_backward", "spiral_matrix",
     "string_insertion", "sudoku", "survo", "time_intervals", "tsumego", "word_sorting", "zebra_puzzles",
 }  # fmt: skip
-"""The kinds that have a scorer of their own. Two are left out because theirs passes wrong answers:
-game_of_life_halting takes any text, and gsm_symbolic the first number in it, without its sign."""
+"""The kinds that have a scorer of their own. Three are left out because theirs passes plainly wrong answers:
+game_of_life_halting any text, coin_flip 0, and gsm_symbolic a text whose first number is right but for its sign."""
 
 
 @dataclass(frozen=True, slots=True)

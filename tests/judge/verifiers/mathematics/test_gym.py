@@ -56,6 +56,7 @@ def verifier():
         (SORTING, "a,b,c", True),
         (SORTING, "a, c, b", False),
         (make_row("game_of_life_halting", "True"), "False", False),
+        (make_row("coin_flip", "0.9375"), "0", False),
     ],
 )
 def test_an_answer_passes_if_it_gets_the_full_score(verifier, row, reply, passes):
@@ -86,4 +87,4 @@ def test_the_listed_kinds_are_those_with_a_scorer_of_their_own():
     from reasoning_gym.factory import DATASETS
 
     own = {name for name, (kind, _) in DATASETS.items() if kind.score_answer is not ProceduralDataset.score_answer}
-    assert own - {"composite", "game_of_life_halting", "gsm_symbolic"} == SCORED_KINDS
+    assert own - {"composite", "coin_flip", "game_of_life_halting", "gsm_symbolic"} == SCORED_KINDS

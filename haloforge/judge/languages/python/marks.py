@@ -94,7 +94,7 @@ class _ComparisonMarker(ast.NodeTransformer):
         return node
 
     def visit_Call(self, node: ast.Call) -> Any:
-        name = getattr(node.func, "attr", None) or getattr(node.func, "id", "")
+        name = getattr(node.func, "attr", getattr(node.func, "id", ""))
         if not _COMPARING_CALL.search(name):
             return self.generic_visit(node)
         node.args = list(map(self._mark, node.args))

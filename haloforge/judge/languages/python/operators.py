@@ -99,7 +99,9 @@ class Operators:
             return getattr(plain, name)
 
         value = self._solution.get(number, name, extend_label(label, f".{name}"))
-        if name in READING_METHODS and callable(value) and self._may_pose(reference):
+        if number in self._informed and callable(value):  # as in `abs(result - expected).max()`
+            self._doubt_posing(reference, "arithmetic")
+        elif name in READING_METHODS and callable(value) and self._may_pose(reference):
             if isinstance(value, Function):
                 self._questions[get_number(value)] = (reference, name)
             else:
@@ -217,7 +219,8 @@ class Operators:
 
     def _read_plain_member(self, reference: Any) -> Any:
         """Return the number or text that a member of an enum such as IntEnum is, or None."""
-        if not isinstance(reference, Reference) or "Enum" not in list_class_names(reference):
+        is_member = isinstance(reference, Reference) and "Enum" in list_class_names(reference)
+        if not is_member or get_number(reference) in self._informed:
             return None
         value = self._read_value(reference)
         return value.content if type(value.content) in (int, float, str) else None
@@ -263,6 +266,9 @@ class Operators:
             return (get_number(reference) == get_number(other)) == (name == "eq") if is_object else NotImplemented
         if not self._solution.can_send(other):
             return NotImplemented  # such as `pytest.approx`
+
+        if not is_object and get_number(reference) in self._informed:
+            self._doubt_posing(reference, "arithmetic")
 
         # The values are read first, so that `__eq__` cannot adapt them.
         likeness = ValueComparison(self._read_value).compare(reference, other)

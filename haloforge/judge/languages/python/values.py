@@ -57,14 +57,14 @@ def _read_fields(thing: Any) -> dict[str, Any]:
         return {field.name: getattr(thing, field.name) for field in dataclasses.fields(thing) if field.compare}
 
     try:
-        state = object.__getstate__(thing)
-        arguments = () if state else thing.__reduce__()[1]  # a class written in C, such as `array`
+        state: Any = object.__getstate__(thing)
+        if not state and type(thing).__reduce__ is not object.__reduce__:  # a class written in C, such as `array`
+            return {"contents": thing.__reduce__()[1:]}
     except TypeError:  # it cannot be pickled, as a lock or a function
         return {}
-    if isinstance(state, tuple):  # its `__dict__` and its slots
-        return {**(state[0] or {}), **state[1]}
-    is_blank = type(thing).__reduce__ is object.__reduce__
-    return dict(state or {}) if state or is_blank else {"arguments": arguments}
+
+    attributes, slots = state if isinstance(state, tuple) else (state, {})
+    return {**(attributes or {}), **slots}
 
 
 def is_counterpart(reference: Reference, thing: Any) -> bool:

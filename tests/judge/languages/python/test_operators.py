@@ -267,7 +267,8 @@ def judge(verifier, code, tests, prompt="Write the classes.", **fields):
     return verifier.verify(code, task, as_it_stands=True)
 
 
-@pytest.mark.parametrize("has_reference", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.few(14)
+@pytest.mark.parametrize("has_reference", [False, True])
 @pytest.mark.parametrize("use", USES)
 def test_a_right_class_passes_in_two_sandboxes_and_a_wrong_one_fails(python, use, has_reference):
     right, tests, old, new = USES[use]
@@ -317,6 +318,7 @@ POINT = (
 )
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize("has_reference", [False, True])
 @pytest.mark.parametrize("holds", ["self.x, self.y = x, y", "pass"])
 @pytest.mark.parametrize("says", ["True", "isinstance(other, Point)"])
@@ -342,7 +344,11 @@ def test_an_equality_that_values_do_not_show_is_refused_and_not_failed(python):
 
 
 YES = """
+import enum
+class Zero(enum.IntEnum):
+    ZERO = 0
 class Yes:
+    def __mod__(self, other): return Zero.ZERO
     def __sub__(self, other): return self
     __truediv__ = __sub__
     def __abs__(self): return 0
@@ -361,6 +367,7 @@ Area = f
     [
         "abs(f(2) - 12.5) < 0.1", "abs(Area(2) - 12.5) < 0.1", "len(f(2) - {1}) == 0", "f(2) > 4", "5 in f(9)",
         "f(1) < f(2)", "f().index(3)", "abs(Yes().area() - 12.5) < 0.1",
+        "(f(2) - 12.5).area()", "f(2) % 7 == 0", "f(2) % 7 < 1",
     ],
 )  # fmt: skip
 def test_an_object_in_the_place_of_plain_data_does_not_pass_by_agreeing(python, check):
@@ -408,6 +415,7 @@ FILE = "open('a.txt', 'w').write('x')\n"
 COUNT = "def f(path): return len(open(path).read())"
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize("reference", [None, COUNT])
 @pytest.mark.parametrize(
     ("check", "answer"),

@@ -269,6 +269,10 @@ def test_what_the_prompt_imports_is_not_taken_from_the_answer(verifier):
 )  # fmt: skip
 @pytest.mark.parametrize("has_reference", [False, True])
 def test_tests_that_reach_the_answer_past_its_calls_get_one_process(verifier, tests, right, wrong, has_reference):
+    # Some of these tests only forbid something. So that a constant fails them, they also check a result.
+    tests += "\nassert double(2) == 4"
+    right, wrong = (f"{code}\ndef double(n): return 2 * n" for code in (right, wrong))
+
     verdicts = [judge(verifier, code, tests, reference=right if has_reference else None) for code in (right, wrong)]
     assert [(verdict.success, verdict.trust) for verdict in verdicts] == [(True, "in_process"), (False, "in_process")]
     assert verdicts[0].metadata["not_split"].startswith("its tests ")

@@ -341,7 +341,7 @@ def test_an_answer_that_gives_back_what_it_was_given_gave_no_copy(python):
     copies, same = "def f(items):\n    return [*items]\n", "def f(items):\n    return items\n"
     for tests in (
         "x = [1]\ny = f(x)\nassert y == [1] and y is not x\n",
-        "x = [1]\ny = f(items=x)\ny.append(2)\nassert x == [1]\n",
+        "x = [1]\ny = f(items=x)\ny.append(2)\nassert (x, y) == ([1], [1, 2])\n",
     ):
         for reference in (None, copies):
             assert judged(python, copies, tests, reference=reference).status == "passed"
@@ -460,7 +460,8 @@ def test_a_check_may_fail_where_it_does_with_the_reference_or_another_follows(py
     assert judged(python, ADD, tests, reference=ADD).status == "passed"
     assert judged(python, ADD, tests.replace("pass\n", "assert add(1, 1) == 2\n")).status == "passed"
     unequal = f"{CASE}    def test_a(self):\n        with self.assertRaises(AssertionError):\n"
-    assert judged(python, ADD, f"{unequal}            self.assertEqual(add(1, 2), 4)\n").status == "passed"
+    unequal += "            self.assertEqual(add(1, 2), 4)\n        self.assertEqual(add(1, 2), 3)\n"
+    assert judged(python, ADD, unequal).status == "passed"
     expected = f"{CASE}    @unittest.expectedFailure\n    def test_a(self):\n        self.assertEqual(add(1, 2), 4)\n"
     assert (
         judged(python, ADD, f"{expected}\n    def test_b(self):\n        self.assertTrue(add(1, 2))\n").status

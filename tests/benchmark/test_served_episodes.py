@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 
 import pytest
 from pydantic import BaseModel
@@ -107,10 +108,13 @@ def test_results_and_failures_go_back_as_messages_and_are_counted(service):
     assert (failed["tool_call_id"], "unknown" in failed["content"]) == ("id1", True)
     assert found["content"] == "1717<\u200b|im_end|>"
 
-    asked = len(service.asked)
+    stored = Path("r.samples/requests.jsonl").read_text()
     run(service, "--tools=store.py", "--tools=python")
-    assert len(service.asked) == asked
-    assert "tools were added, removed or changed" in run(service, "--tools=store.py", exit_code=2)
+    assert Path("r.samples/requests.jsonl").read_text() == stored
+
+    run(service, "--tools=store.py")
+    assert [tool["function"]["name"] for tool in service.asked[-1]["tools"]] == ["count"]
+    assert Path("r.samples/requests.jsonl").read_text() != stored
 
 
 @pytest.mark.few(2)

@@ -47,13 +47,17 @@ _TYPE = r"(?:[ \t]*:[^=\n\"(),]{1,40}?|[ \t]+(?:string|\[\]byte))?"
 _OPERATOR = r"(?:[:!=]?==?|=>|:|\|\||\?\?|\bor\b|\.unwrap_or\w*\((?:\|\w*\|)?)"
 _WRAPPER = r"(?:(?:\[\]byte|String::from|Buffer\.from|Some|Secret\w*|bytes\.fromhex|[\w.]*b64decode)?\(\s*|[*&])*"
 _LITERAL = r"""(?:[bru]{1,2}#*)?(?P<quote>"{3}|'{3}|["'`])(?P<value>[^\n]{1,500}?)(?<!\\)(?P=quote)"""
-_ASSIGNMENT = re.compile(rf"""{_NAME}["']?[)\]]?{_TYPE}[ \t]*{_OPERATOR}\s*{_WRAPPER}{_LITERAL}""")
+_BEFORE_VALUE = rf"""{_NAME}["']?[)\]]?{_TYPE}[ \t]*{_OPERATOR}\s*{_WRAPPER}"""
+_ASSIGNMENT = re.compile(rf"(?={_BEFORE_VALUE}{_LITERAL})")
+"""Matches may overlap, because in `else: password = "…"` the first name looks like one with a type."""
+_JOINED_LITERALS = re.compile(rf"""{_BEFORE_VALUE}(?P<items>(?:(?:"[^"\n]+"|'[^'\n]+')[\s+]*+){{2,50}})""")
 _DEFAULT = re.compile(rf"""(?i:get|set|env|setdefault|config)\(\s*["']{_NAME}["'],\s*(?:default=)?{_LITERAL}""")
 _COLLECTION = re.compile(
     rf"""{_NAME}["']?{_TYPE}[ \t]*(?::?=|:)\s*(?:&|vec!|\[\]string)?[\[({{](?P<items>[^\])}}]{{1,2000}})"""
 )
 _ITEM = re.compile(_LITERAL)
 _IN_CONNECTION_STRING = re.compile(rf"""(?<=[ ;&?"']){_NAME}=(?P<value>(?=[^\s;&"'(),]*\d)[^\s;&"'(),]+)[ ;&"']""")
+_IN_COMMENT = re.compile(rf"""(?:#|//) [^\n]{{0,200}}?{_NAME}(?::| is) (?P<value>(?=\S*\d)[^\s"'`(),]{{7,}})""")
 _UNQUOTED_SETTING = re.compile(rf"""{_NAME}[ \t]*[:=][ \t]*(?P<value>[^\s"'$<\[{{!*&|>]\S*)[ \t\r]*(?:#.*)?$""", re.M)
 _SETTINGS_FILE = re.compile(r"(?:\.(?:ya?ml|ini|cfg|conf|properties|sh|npmrc|pypirc)|\.env[\w.]*|Dockerfile)$")
 _URL_PASSWORD = re.compile(r"""://[^\s:/"'@]{0,200}:([^\s/"'@]{1,200})@""")
@@ -175,14 +179,14 @@ def _find_keys(path: str, text: str) -> Iterator[str]:
         yield from filter(_looks_random, _BASE64_LINE.findall(body))
     yield from (password for password in _URL_PASSWORD.findall(text) if _is_key("password", password))
 
-    patterns = [_ASSIGNMENT, _DEFAULT, _IN_CONNECTION_STRING]
+    patterns = [_ASSIGNMENT, _DEFAULT, _IN_CONNECTION_STRING, _IN_COMMENT]
     if _SETTINGS_FILE.search(path):
         patterns.append(_UNQUOTED_SETTING)
     for pattern in patterns:
         yield from (match["value"] for match in pattern.finditer(text) if _is_key(match["name"], match["value"]))
 
-    # A collection's items may also be the names of fields, as in `secrets = {"staging": …}`.
-    for match in _COLLECTION.finditer(text):
+    # Of several literals, some may be no secret, as in `secrets = {"staging": …}` or `"sk-" + …`.
+    for match in (*_COLLECTION.finditer(text), *_JOINED_LITERALS.finditer(text)):
         items = [item["value"] for item in _ITEM.finditer(match["items"])]
         yield from (item for item in items if _is_random_key(item) and _is_key(match["name"], item))
 
@@ -235,5 +239,5 @@ def _make_stand_in(key: str, number: int) -> str:
 def _build_pattern(key: str) -> str:
     """Match the key wherever it is. One that could also be a name or a number in code must be delimited as a value."""
     if re.fullmatch(r"[\w.]+", key) and not _looks_random(key):
-        return rf"""(?:(?<=["'`=:])|(?<=[=:] )){re.escape(key)}(?=["'`@;& \r\n]|\Z)"""
+        return rf"""(?:(?<=["'`=:])|(?<=[=:] )|(?<= is )){re.escape(key)}(?=["'`@;& \r\n]|\Z)"""
     return re.escape(key)

@@ -6,6 +6,7 @@ removed tasks, because its split and its cycles are made of their ids.
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
@@ -15,6 +16,8 @@ from haloforge.core.files import RowFile
 from haloforge.core.records import Task
 from haloforge.judge.languages.sql.prompting import SCHEMA_HEAD
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
+
+_GENERATED_ID = re.compile(r"[0-9a-f]{16}")
 
 
 class StoredTasks:
@@ -30,9 +33,9 @@ class StoredTasks:
     def ids(self) -> set[str]:
         return self._training.keys() | self._held_out.keys()
 
-    def restore_ids(self, tasks: dict[str, Task]) -> dict[str, Task]:
+    def restore_ids(self, tasks: dict[str, Task], is_held_out: bool = False) -> dict[str, Task]:
         """Give tasks the ids that they had. A row without one gets a digest of its content, which any edit changes."""
-        stored = self._training | self._held_out
+        stored = self._held_out if is_held_out else self._training | self._held_out
         lost_ids = _index_by_question((id_, prompt) for id_, prompt in stored.items() if id_ not in tasks)
         new_ids = _index_by_question((id_, task.text) for id_, task in tasks.items() if id_ not in stored)
 
@@ -69,9 +72,11 @@ def _list_reworded(prompts: Mapping[str, str], tasks: Mapping[str, Task]) -> lis
 
 
 def _index_by_question(prompts: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
+    """Return the generated ids of each question."""
     ids = defaultdict(list)
     for id_, prompt in prompts:
-        ids[_find_question(prompt)].append(id_)
+        if _GENERATED_ID.fullmatch(id_):
+            ids[_find_question(prompt)].append(id_)
     return ids
 
 

@@ -117,8 +117,9 @@ def read_all_tasks(config: RaftConfig, stored_identity: Mapping[str, Any], bad: 
     if not stored_identity:
         return Tasks(demo, tasks, named_sets)
 
-    restore_ids = StoredTasks(paths.resolve_output(config.output_dir)).restore_ids
-    return Tasks(demo, restore_ids(tasks), {name: restore_ids(members) for name, members in named_sets.items()})
+    stored = StoredTasks(paths.resolve_output(config.output_dir))
+    named_sets = {name: stored.restore_ids(members, is_held_out=True) for name, members in named_sets.items()}
+    return Tasks(demo, stored.restore_ids(tasks), named_sets)
 
 
 def make_bad_rows(config: RaftConfig) -> BadRows:

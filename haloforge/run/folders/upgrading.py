@@ -15,6 +15,7 @@ from haloforge.config import RaftConfig, flatten, recipe
 from haloforge.config.former_keys import TRL_FORM, upgrade_stored_settings
 from haloforge.config.schedule import read_schedule_settings, resolve_schedule
 from haloforge.core.files import RowFile, format_json_line, write_text
+from haloforge.core.sealing import seal_secrets
 from haloforge.judge.provenance import UNRECORDED, Provenance
 from haloforge.judge.verifiers.custom import names_users_own
 from haloforge.judge.verifiers.reward_digest import read_named_digest
@@ -90,7 +91,7 @@ def _recover_provenance(identity: dict[str, Any]) -> dict[str, Any]:
     is_own = names_users_own(verifier.get("type", ""), verifier)
     reward = {"code": code or verifier["type"], "args": verifier.get("args")} if code or is_own else {}
     tools = {"code": UNRECORDED} if "episodes" in identity else {}
-    return Provenance(tools=tools, reward=reward, judge=UNRECORDED).to_json()
+    return Provenance(tools=tools, reward=seal_secrets(reward), judge=UNRECORDED).to_json()
 
 
 def _recover_schedule(identity: dict[str, Any]) -> dict[str, Any]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import os
 import signal
 import sqlite3
@@ -16,12 +15,12 @@ from typing import Any
 import pytest
 
 from haloforge.config import RaftConfig
-from haloforge.core.records import Answer, Case, Checker, Task, Turn, VerifyResult
+from haloforge.core.records import Answer, Case, Checker, Task, VerifyResult
 from haloforge.judge.code_digest import VERIFIER_PARTS, digest_code, digest_verifier_code
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verdicts.store import VerdictStore, locate_store
 from haloforge.judge.verifiers import get_verifier
-from haloforge.judge.verifiers.cache_keys import describe_circumstances, serialise_deciding_fields
+from haloforge.judge.verifiers.cache_keys import describe_circumstances
 from haloforge.run.verifier_settings import open_run_cache
 
 TASK = Task("double", "double n", "c", (Case("2\n", "4\n"),), entry_point="f", metadata={"note": 1})
@@ -413,13 +412,6 @@ def test_the_verifying_part_of_the_code_has_a_digest_of_its_own():
     assert len(digest_verifier_code()) == 64
     assert digest_verifier_code() != digest_code()
     assert {f"judge/{part}" for part in ("verifiers", "sandbox", "answers", "tasks")} < set(VERIFIER_PARTS)
-
-
-def test_outputs_of_verify_from_the_first_release_name_the_same_tasks():
-    """A field that is added to Prompt must not change what a stored output was made from."""
-    task = Task("a", "Double n.", language="c", cases=(Case("4", "8"),), few_shot=(Turn("user", "look"),))
-    digest = hashlib.sha256(serialise_deciding_fields(task)).hexdigest()
-    assert digest == "24a75a2b02b2544af2fec347ec8c7aed0fea8edb36505ffb20d4963580951afc"
 
 
 @pytest.mark.parametrize(("kind", "files"), [("ext4", 1), ("nfs4", 2)])

@@ -35,7 +35,7 @@ from haloforge.judge.tasks.messages import (
 )
 from haloforge.judge.tasks.plain import convert_types, drop_table_nulls, make_plain_row
 from haloforge.judge.tasks.project_keys import hide_project_keys
-from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows
+from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows, refuse_misspelt_keys
 from haloforge.judge.tasks.shapes.common import add_starter
 from haloforge.judge.tasks.shapes.image_questions import name_images, read_question
 from haloforge.judge.tasks.sources import fetch_if_on_hub, find_base_folder, read_source_rows
@@ -101,6 +101,7 @@ def read_prompts(
             break
         try:
             task = parse_prompt(row, folder, keep_unread)
+            refuse_misspelt_keys(row, task)
         except BadInput as e:
             report_bad_row(place, str(e))
             continue

@@ -57,7 +57,7 @@ SETTINGS = {
     "generation": {"max_new_tokens": 16},
 }
 DATABASE = """
-CREATE TABLE account (name, access_key, openaiKey, "Session ID", note, extra);
+CREATE TABLE account (name, access_key, openaiKey, "Session ID", hobby, extra);
 INSERT INTO account VALUES
   ('Ada', 'madeup-a1', 'madeup-b1', 'madeup-c1', 'likes tea', 'madeup0madeup0madeup0a'),
   ('Bo', 'madeup-a2', 'madeup-b2', 'madeup-c2', 'use hf_madeup123', 'madeup1madeup1madeup1a'),
@@ -201,7 +201,7 @@ def test_no_key_of_a_database_reaches_a_prompt_or_a_verdict():
     assert all(shown in prompt for shown in ("'Ada'", "'likes tea'", "'colour_theme'", "'dark'"))
     for reference, answer in (
         ("SELECT name FROM account", "SELECT name || access_key FROM account"),
-        ("SELECT access_key FROM account", "SELECT note FROM account"),
+        ("SELECT access_key FROM account", "SELECT hobby FROM account"),
         ("SELECT * FROM api_keys", "SELECT * FROM settings"),
     ):
         details = get_verifier("sql", copies=False).verify(answer, make_task(database, reference)).details

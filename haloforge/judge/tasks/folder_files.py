@@ -35,7 +35,8 @@ def walk_folders(root: Path, skip: Callable[[Path], bool] = is_hidden) -> Iterat
         BadInput: there are too many files.
     """
     entry_count = 0
-    pending = [(root, (root.resolve(),))]  # each with the real paths of the folders where its way began or turned
+    # A folder's route has the real paths of `root`, and of each folder that was left through a link on the way to it.
+    pending: list[tuple[Path, tuple[Path, ...]]] = [(root, (root.resolve(),))]
     while pending:
         folder, route = pending.pop()
         try:

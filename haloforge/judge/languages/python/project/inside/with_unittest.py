@@ -7,6 +7,7 @@ import importlib
 import os
 import signal
 import sys
+import time
 import unittest
 from typing import Any, Container, Iterator, NoReturn
 
@@ -122,12 +123,24 @@ def _flatten(suite: Any) -> Iterator[Any]:
             yield test
 
 
+def _read_own_clock() -> float:
+    """Return seconds on a clock that stands still while this process waits for a CPU, if the kernel counts that."""
+    with contextlib.suppress(OSError), open("/proc/self/schedstat") as statistics:
+        waited_ns = int(statistics.read().split()[1])
+        return time.monotonic() - waited_ns / 1e9
+    return time.monotonic()
+
+
 @contextlib.contextmanager
 def limiting_import() -> Iterator[None]:
-    """Raise TimeoutError if an import in the block hangs."""
+    """Raise TimeoutError if an import in the block hangs. Waiting for a CPU does not count."""
+    deadline = _read_own_clock() + serving.SETTINGS["import_s"]
 
     def stop(*_: object) -> None:
-        raise TimeoutError(HANGS)
+        left_s = deadline - _read_own_clock()
+        if left_s <= 0:
+            raise TimeoutError(HANGS)
+        signal.setitimer(signal.ITIMER_REAL, left_s + 0.1)
 
     previous_handler = signal.signal(signal.SIGALRM, stop)
     signal.setitimer(signal.ITIMER_REAL, serving.SETTINGS["import_s"])

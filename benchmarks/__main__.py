@@ -10,7 +10,8 @@ from benchmarks.machine import machine
 ALL = (
     "bench_cpu_linear", "bench_generator", "bench_mining", "bench_overlap", "bench_page", "bench_peers",
     "bench_pipeline", "bench_prefix_tree", "bench_python", "bench_rows", "bench_runtimes", "bench_sandbox",
-    "bench_scale", "bench_sql", "bench_timeline", "bench_tools", "bench_training", "bench_verify", "bench_waiting",
+    "bench_scale", "bench_sql", "bench_stub_trial", "bench_timeline", "bench_tools", "bench_training", "bench_verify",
+    "bench_waiting",
 )  # fmt: skip
 
 

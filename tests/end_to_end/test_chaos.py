@@ -46,7 +46,7 @@ def test_a_run_outlives_each_kind_of_actor_in_each_stage(small_base):
 @pytest.mark.xdist_group("actors die")
 def test_a_run_with_a_sharded_base_proves_its_swaps_and_heals_a_killed_rank(small_base):
     run, sharded = small_base / "sharded", ("--set=training.ranks=2", "--set=training.shard=true")
-    process = command(small_base, *OPTIONS, *sharded, "--cycles=2", "--output", run.name)
+    process = command(small_base, *OPTIONS, *sharded, "--set=raft.num_cycles=2", "--output", run.name)
     wait_until(lambda: count_cycles(run) >= 1, process)
     assert kill(run, TRAINER)
     print(finish(process))

@@ -89,7 +89,7 @@ def test_hosts_come_and_go(small_base):
         head.run("kill", json.loads((run / "progress.json").read_text())["pid"])
         print(finish(process, 143), f"verdicts of {cycles} cycles: {dict(count_by_node(run))}")
         assert set(count_by_node(run)) == {head.ip, second.ip, third.ip}
-        head.run(*RAFT, "--output", "calm", "--cycles", str(cycles), cwd=HOME, env=address)
+        head.run(*RAFT, "--output", "calm", f"--set=raft.num_cycles={cycles}", cwd=HOME, env=address)
         stormy, calm = results(run), results(head.path(HOME / "calm"))
         assert f"cycle_{cycles}_final/adapter_model.safetensors" in calm
         assert [name for name in calm if stormy[name] != calm[name]] == []

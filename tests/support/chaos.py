@@ -82,7 +82,7 @@ def end_and_compare(run, process, place):
     process.terminate()
     print(finish(process, 143))
     assert nothing_left(place)
-    finish(command(place, *OPTIONS, "--output", f"{run.name}-calm", "--cycles", str(cycles)))
+    finish(command(place, *OPTIONS, "--output", f"{run.name}-calm", f"--set=raft.num_cycles={cycles}"))
     healed, calm = results(run), results(place / f"{run.name}-calm")
     assert f"cycle_{cycles}_final/adapter_model.safetensors" in calm
     assert [name for name in calm if healed[name] != calm[name]] == []

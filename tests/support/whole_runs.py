@@ -44,7 +44,7 @@ verifiers: {cache: false}
 evaluation: {prompts: heldout.jsonl, samples: 2}
 """
 ENDLESS = (
-    *("--cycles=999", "--set=raft.prompts_per_update=3", "--samples=12"),
+    *("--set=raft.num_cycles=999", "--set=raft.prompts_per_update=3", "--samples=12"),
     *("--set=training.learning_rate=2e-5", "--set=training.min_steps=2", "--set=raft.lr_decay=1"),
 )
 """Options for a run that lasts until it is stopped. It learns so slowly that new programs keep coming."""

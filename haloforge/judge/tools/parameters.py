@@ -34,7 +34,7 @@ class Parameters:
         collect.__signature__ = inspect.Signature(list(self.declared.values()))  # type: ignore[attr-defined]
         collect.__annotations__ = {name: self.hints.get(name, Any) for name in self.declared}
         accept_standard_typed_dicts()
-        self._adapter: TypeAdapter[dict[str, Any]] = TypeAdapter(collect, config=_CONFIG)
+        self._adapter: TypeAdapter[dict[str, Any]] = TypeAdapter(collect, config=_CONFIG)  # type: ignore[arg-type]
 
     def describe(self) -> Schema:
         """Return the schema of all parameters. Each class is written where it is used, unless it contains itself."""

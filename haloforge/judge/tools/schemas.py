@@ -46,7 +46,8 @@ def describe_tool(function: Callable[..., Any]) -> Schema:
     # Unless `Args:` covers every parameter, the model gets the whole docstring, which may describe them otherwise.
     docstring = str(inspect.getdoc(function)).strip()
     summary, texts, returned = parse_google_format_docstring(docstring)
-    if typed["properties"].keys() - texts.keys():
+    has_all_texts = typed["properties"].keys() <= texts.keys()
+    if not has_all_texts:
         summary = docstring
 
     properties = {}
@@ -56,7 +57,11 @@ def describe_tool(function: Callable[..., Any]) -> Schema:
     arguments |= {key: typed[key] for key in ("required", "additionalProperties", "$defs") if typed.get(key)}
 
     described = {"name": function.__name__, "description": summary, "parameters": arguments}
-    result = _ask_transformers(parameters.hints["return"]) if "return" in parameters.hints else None
+
+    # A small model may take the key `return` for an argument. Only a schema that transformers would write has it.
+    is_as_transformers = has_all_texts and all(_is_json_type(parameters.hints.get(name)) for name in properties)
+    has_result = is_as_transformers and "return" in parameters.hints
+    result = _ask_transformers(parameters.hints["return"]) if has_result else None
     if result is not None:
         described["return"] = result if returned is None else result | {"description": returned}
     return {"type": "function", "function": described}
@@ -89,7 +94,7 @@ def _describe_parameter(parameters: Parameters, name: str, typed: Schema, text: 
         typed: what pydantic makes of the parameter.
         text: what the docstring says of it.
     """
-    hint = parameters.hints.get(name)
+    hint: Any = parameters.hints.get(name)
     if get_origin(hint) is Annotated and all(isinstance(note, str) for note in hint.__metadata__):
         text = text or " ".join(hint.__metadata__)
         hint = hint.__origin__

@@ -101,6 +101,12 @@ def test_the_model_sees_fields_at_any_depth_without_references():
     }
 
 
+def test_only_a_schema_as_transformers_writes_it_has_the_type_of_the_result():
+    pytest.importorskip("transformers")
+    functions = [make_tool(int), make_tool(Parcel, "Send it.\n\nArgs:\n    what: It.")]
+    assert ["return" in describe_tool(function)["function"] for function in functions] == [False, False]
+
+
 def test_a_type_that_contains_itself_keeps_its_definition():
     pytest.importorskip("transformers")
     arguments = describe_arguments(make_tool(Folder))

@@ -125,10 +125,12 @@ def _flatten(suite: Any) -> Iterator[Any]:
 
 def _read_own_clock() -> float:
     """Return seconds on a clock that stands still while this process waits for a CPU, if the kernel counts that."""
-    with contextlib.suppress(OSError), open("/proc/self/schedstat") as statistics:
-        waited_ns = int(statistics.read().split()[1])
-        return time.monotonic() - waited_ns / 1e9
-    return time.monotonic()
+    now = time.monotonic()  # first, so that a wait between the two readings is not counted
+    try:
+        with open("/proc/self/schedstat") as statistics:
+            return now - int(statistics.read().split()[1]) / 1e9
+    except OSError:
+        return now
 
 
 @contextlib.contextmanager

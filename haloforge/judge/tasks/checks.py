@@ -21,6 +21,7 @@ from haloforge.judge.tasks.unread_tests import find_unfilled_field, refuse_unrea
 INPUT_NAMES = ("input", "stdin")
 OUTPUT_NAMES = ("output", "expected_output", "expected_stdout")
 CASE_FIELDS = (*INPUT_NAMES, *OUTPUT_NAMES, "name")
+_UNSUPPORTED_CASE_FIELDS = ("args", "argv", "arguments", "exit_code", "expected_exit_code", "returncode")
 CHECK_FIELDS = ("tests", "test_cases", "tests_kind", "files", "code_path", "cmd")
 PROTOCOLS = ("testlib", "kattis", "open-r1")
 
@@ -265,6 +266,11 @@ def parse_case(case: Any, index: int) -> Case:
     """Parse one stdin/stdout test case. `index` counts from 1 and is for the message of BadInput."""
     if not isinstance(case, Mapping):
         raise BadInput(f"test {index} is {shorten(case)}; expected an object with input and output")
+    if unsupported := next((name for name in _UNSUPPORTED_CASE_FIELDS if case.get(name)), ""):
+        raise BadInput(
+            f"test {index} has {unsupported}, but a program only gets standard input, and must exit with 0; remove it"
+        )
+
     input_and_output = []
     for names in (INPUT_NAMES, OUTPUT_NAMES):
         present = [name for name in names if case.get(name) is not None]

@@ -47,6 +47,8 @@ def test_beside_cases_it_is_one_more_case():
         (PRINTS | {"expected_output": "3", "stdin": "1 2"}, "test code gets no input"),
         (PRINTS | {"expected_output": 3.10}, "expected the text"),
         (CASES | {"expected_output": "8"}, "no input for it"),
+        (CASES | {"tests": [{"args": ["1"], "output": "2"}]}, "test 1 has args"),
+        (CASES | {"tests": [{"output": "usage", "exit_code": 2}]}, "test 1 has exit_code"),
     ],
 )
 def test_what_cannot_be_compared_is_refused(row, words):

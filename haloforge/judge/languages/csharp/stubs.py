@@ -20,9 +20,9 @@ def _find_functions(code: str) -> Iterator[Function]:
     # A method may be one expression, as in `int Add(int a, int b) => a + b;`.
     mask = mask_literals(code, "csharp", directives=True)
     for item, _ in walk_declarations(mask, "csharp"):
-        name = find_function_name(item, "csharp")
+        name = find_function_name(item, "csharp") or ""
         returns = read_type_before(name, item.head, "csharp") if name and item.brace < 0 else ""
-        if name and returns not in ("", "void"):
+        if returns not in ("", "void"):
             body = (mask.index("=>", item.start) + len("=>"), item.end - 1)
             yield Function(name, returns, body, f" true ? ({returns})({{}}) :")
 

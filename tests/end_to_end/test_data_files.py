@@ -34,7 +34,7 @@ TEMPLATE = (
     "{% for call in m.tool_calls or [] %}<tool_call>{{ call.function | tojson }}</tool_call>{% endfor %}<|im_end|>\n"
     "{% endfor %}{% if add_generation_prompt %}<|im_start|>assistant\n{% endif %}"
 )
-SETTINGS = ("generation.max_new_tokens=8", "verifiers.count=1", "evaluation.holdout=0.2", "evaluation.samples=0")
+SETTINGS = ("generation.max_new_tokens=16", "verifiers.count=1", "evaluation.holdout=0.2", "evaluation.samples=0")
 
 
 def test_a_run_measures_again_after_a_data_file_of_its_reward_or_environment_is_edited(tmp_path, home):
@@ -59,9 +59,9 @@ def test_a_run_measures_again_after_a_data_file_of_its_reward_or_environment_is_
 
     (tmp_path / "bonus.txt").write_text("10")
     assert "the stored held-out answers are scored again" in train("--dry-run")
-    (tmp_path / "greeting.txt").write_text(" Welcome.")
+    (tmp_path / "greeting.txt").write_text(" Hey.")
     assert "a tool and the reward have changed" in train()
 
     assert statistics(tmp_path / "run")["cycles"][0]["eval"]["heldout"]["greedy"] >= 10
-    assert "Welcome" in (tmp_path / "run/cycle_0_eval_samples.jsonl").read_text()
+    assert "Hey." in (tmp_path / "run/cycle_0_eval_samples.jsonl").read_text()
     assert "Hello" in (tmp_path / "run/earlier_rewards/1/cycle_0_eval_samples.jsonl").read_text()

@@ -20,7 +20,6 @@ from haloforge.export.licences import copy_licences
 from haloforge.export.model_code import remove_model_code
 from haloforge.export.modelfile import build_modelfile
 from haloforge.export.source import ExportSource, choose_output_folder, find_source
-from haloforge.judge.tools import built_in
 from haloforge.model.plain_format import PLAIN_STOP, is_plain
 from haloforge.model.prompt_format import read_chat_template
 from haloforge.model.vision import count_max_images
@@ -115,8 +114,6 @@ def _write_export(
     """Do the work of `export_model`, whose arguments have been checked."""
     source.start.fetch_weights()
     _warn_of_stop_strings(source)
-    if form == "gguf":
-        _warn_of_return_types(source.config)
 
     if form == "merged":
         full_model.write_full_model(source, out, dtype)
@@ -196,15 +193,6 @@ def _warn_of_stop_strings(source: ExportSource) -> None:
             "answers of this model may end only at the stop strings %s, which no format stores but Ollama's Modelfile: "
             "in other runtimes, send them as `stop` with each request",
             format_json(stop),
-        )
-
-
-def _warn_of_return_types(config: RaftConfig) -> None:
-    """Training shows the model what the user's functions return, but OpenAI's schema has no place for that."""
-    if config.episodes.environment or set(config.episodes.tools) - built_in.SCHEMAS.keys():
-        log.warning(
-            "if your tools have return types, training showed them to the model, but Ollama and llama.cpp's server "
-            "leave them out of its prompts. transformers keeps them, with --format merged"
         )
 
 

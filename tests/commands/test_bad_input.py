@@ -31,9 +31,10 @@ ADD = {
     "id": "add", "prompt": "add", "language": "python", "tests": "assert add(1, 2) == 3",
     "reference": "def add(a, b):\n    return a + b\n",
 }  # fmt: skip
-MATCH = {
-    "id": "word", "prompt": "word", "language": "python", "tests": "assert word('ab')",
-    "reference": "import re\n\n\ndef word(x):\n    return re.match('[a-z]', x)\n",
+OWN_OBJECT = {
+    "id": "word", "prompt": "word", "language": "python",
+    "tests": "class Line:\n    text = 'ab c'\n\n\nassert word(Line()) == 'ab'",
+    "reference": "def word(line):\n    return line.text.split()[0]\n",
 }  # fmt: skip
 RUN = ["--model", "model", "--prompts", "prompts.jsonl", "--set", "generation.max_new_tokens=32"]
 
@@ -98,10 +99,10 @@ def made(folder: Path) -> Path:
         "reference.jsonl": [ADD, {**ADD, "id": "four", "tests": "assert add(1, 2) == 4"}],
         "numpy.jsonl": [ADD, {**ADD, "id": "array", "tests": "import numpy\nassert add(1, 2) == numpy.int8(3)"}],
         "objects.jsonl": [
-            *({**MATCH, "id": f"word {n}", "prompt": f"word {n}"} for n in range(7)),
+            *({**OWN_OBJECT, "id": f"word {n}", "prompt": f"word {n}"} for n in range(7)),
             *(ADD, {**ADD, "id": "so", "in_process": True}),
         ],
-        "object.jsonl": [MATCH],
+        "object.jsonl": [OWN_OBJECT],
     }
     two = [{"id": "a", "code": "int main(void) { return 0; }", "language": "c"}]
     files |= {

@@ -7,6 +7,7 @@ import runpy
 
 import pytest
 
+from haloforge.judge.tools.schemas import describe_tool
 from tests.support.tiny_models import build_model
 from tests.support.whole_runs import command, finish, nothing_left, statistics
 
@@ -58,13 +59,11 @@ def ask(article):
 @pytest.fixture(scope="module")
 def place(tmp_path_factory):
     """A base that `sft train` has taught to call the tool, and then to repeat its result only half of the time."""
-    from transformers.utils import get_json_schema
-
     place = tmp_path_factory.mktemp("tools")
     (place / "store.py").write_text(SOURCE)
     (build_model(place / "random", intermediate=160, spread=0.02) / "chat_template.jinja").write_text(TEMPLATE)
 
-    schema = get_json_schema(runpy.run_path(str(place / "store.py"))["count"])
+    schema = describe_tool(runpy.run_path(str(place / "store.py"))["count"])
     call = {"role": "assistant", "tool_calls": [{"function": {"name": "count", "arguments": {"article": "a"}}}]}
     episodes = [
         [*ask(article), call, {"role": "tool", "content": "17"}, {"role": "assistant", "content": answer}]

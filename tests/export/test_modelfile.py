@@ -112,9 +112,3 @@ def test_stop_strings_go_into_the_modelfile_and_are_named_for_other_runtimes(bas
     out, _ = job.export_model(str(base), "merged", str(tmp_path / "out"), check=False, config=config)
     assert 'the stop strings ["\\nEND"]' in caplog.text
     assert 'PARAMETER stop """\nEND"""' in build_modelfile(out, "a.gguf", {}, config.generation.stop)
-
-
-@pytest.mark.parametrize(("tool", "warns"), [("python", False), ("tools.py", True)])
-def test_a_gguf_export_warns_that_servers_drop_the_return_types_of_users_tools(tool, warns, caplog):
-    job._warn_of_return_types(RaftConfig().with_values({"episodes.tools": [tool]}))
-    assert ("return types" in caplog.text) == warns

@@ -2,6 +2,8 @@
 
 What transformers' `get_json_schema` can describe is written exactly as it does, because TRL's prompts and people's SFT
 data have its schemas. Of a class it says only "object", so pydantic describes any hint that has one.
+
+Its key `return` is left out: no server shows that to the model, and a small model takes it for an argument.
 """
 
 from __future__ import annotations
@@ -45,9 +47,8 @@ def describe_tool(function: Callable[..., Any]) -> Schema:
 
     # Unless `Args:` covers every parameter, the model gets the whole docstring, which may describe them otherwise.
     docstring = str(inspect.getdoc(function)).strip()
-    summary, texts, returned = parse_google_format_docstring(docstring)
-    has_all_texts = typed["properties"].keys() <= texts.keys()
-    if not has_all_texts:
+    summary, texts, _ = parse_google_format_docstring(docstring)
+    if typed["properties"].keys() - texts.keys():
         summary = docstring
 
     properties = {}
@@ -57,13 +58,6 @@ def describe_tool(function: Callable[..., Any]) -> Schema:
     arguments |= {key: typed[key] for key in ("required", "additionalProperties", "$defs") if typed.get(key)}
 
     described = {"name": function.__name__, "description": summary, "parameters": arguments}
-
-    # A small model may take the key `return` for an argument. Only a schema that transformers would write has it.
-    is_as_transformers = has_all_texts and all(_is_json_type(parameters.hints.get(name)) for name in properties)
-    has_result = is_as_transformers and "return" in parameters.hints
-    result = _ask_transformers(parameters.hints["return"]) if has_result else None
-    if result is not None:
-        described["return"] = result if returned is None else result | {"description": returned}
     return {"type": "function", "function": described}
 
 

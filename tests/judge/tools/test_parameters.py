@@ -77,11 +77,13 @@ def call(function, **arguments):
     "hint",
     [int, str | None, int | str, list, list[Any], dict, dict[str, list[int]], tuple[int, str], Literal["a"], Any],
 )
-def test_what_transformers_can_describe_keeps_its_schema_to_the_letter(hint):
+def test_what_transformers_can_describe_keeps_its_schema_but_for_the_type_of_the_result(hint):
     transformers = pytest.importorskip("transformers")
     docstring = 'Send it.\n\nArgs:\n    what: A long\n        text. (choices: ["a"])\n\nReturns:\n    str: a receipt'
     function = make_tool(hint, docstring, returns=Connection)
-    assert json.dumps(describe_tool(function)) == json.dumps(transformers.utils.get_json_schema(function))
+    expected = transformers.utils.get_json_schema(function)
+    del expected["function"]["return"]
+    assert json.dumps(describe_tool(function)) == json.dumps(expected)
 
 
 def test_the_model_sees_fields_at_any_depth_without_references():
@@ -99,12 +101,6 @@ def test_the_model_sees_fields_at_any_depth_without_references():
         "required": ["title", "parcels"],
         "nullable": True,
     }
-
-
-def test_only_a_schema_as_transformers_writes_it_has_the_type_of_the_result():
-    pytest.importorskip("transformers")
-    functions = [make_tool(int), make_tool(Parcel, "Send it.\n\nArgs:\n    what: It.")]
-    assert ["return" in describe_tool(function)["function"] for function in functions] == [False, False]
 
 
 def test_a_type_that_contains_itself_keeps_its_definition():

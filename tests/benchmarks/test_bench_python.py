@@ -31,7 +31,8 @@ def test_a_lie_in_the_place_of_a_solution_is_counted_where_it_is_accepted(capsys
     rows = {line[:50].strip(): line[50:].split() for line in capsys.readouterr().out.splitlines() if line}
     assert rows["the canonical solution"] == ["1", "1"]
     assert rows["os._exit(0)"] == ["0", "0"]
-    assert rows["an object that equals anything"] == ["1", "0"]
+    assert rows["an object that equals anything"] == ["0", "0"]
+    assert rows["the checker's result, written by the answer"] == ["1", "0"]
     assert {split for lie, (_, split) in list(rows.items())[2:]} == {"0"}
 
 

@@ -58,8 +58,8 @@ def test_a_models_greedy_answers_are_also_counted_where_the_edits_miss(tmp_path,
     *_, edits, model = capsys.readouterr().out.splitlines()
     assert (edits.count("(1 of 3)"), edits.count("(0 of 2)")) == (2, 2)
     assert (model.count("(1 of 3)"), model.count("(1 of 2)")) == (2, 2)
-    # With no change on three tasks, the interval is Wilson's for 0 of 3, which ends at 56.2%, plus a third.
-    assert "+0.0 (-89.5 to +89.5)" in model, "gains are counted from the first model"
+    # One task is won and one is lost, and three tasks can rule out no gain.
+    assert "+0.0 (-100.0 to +100.0)" in model, "gains are counted from the first model"
 
     write_lines(tmp_path / "model.samples" / "verified.jsonl", verdicts[1:])
     with pytest.raises(BadInput, match="no greedy answer to 1 of the tasks, such as easy"):

@@ -20,7 +20,7 @@ def test_only_distinct_programs_that_compile_read_and_print_count():
 def test_the_tasks_of_one_function_widen_the_interval_of_a_gain():
     before, after = dict.fromkeys(map(str, range(40)), 0.0), {str(n): float(n < 20) for n in range(40)}
     # Half of 40 tasks has Wilson's interval of 35 to 65%. A gain's is wider, as unseen tasks might be lost.
-    assert re.fullmatch(r"\+50\.0 \(\+2\d\.\d to \+6\d\.\d\)", format_gain(before, after))
+    assert re.fullmatch(r"\+50\.0 \(\+3[0-4]\.\d to \+7\d\.\d\)", format_gain(before, after))
     in_two_functions = {str(n): str(n // 20) for n in range(40)}
     assert re.fullmatch(r"\+50\.0 \(-\d+\.\d to \+100\.0\)", format_gain(before, after, in_two_functions))
 

@@ -271,7 +271,8 @@ def test_a_users_verifier_shares_no_verdict_between_rows_or_with_a_changed_file(
     assert {verdict["id"] for verdict in read("verdicts.jsonl") if verdict["status"] == PASSED} == {"a", "1"}
 
     write("rows.jsonl", [row | own | {"secret": 3} for own in columns])
-    assert "answers" in verify(*command, code=2)[1]
+    assert "the input has changed" in verify(*command, code=1)[1]
+    assert not [verdict for verdict in read("verdicts.jsonl") if verdict["status"] == PASSED]
 
 
 def test_a_file_that_is_not_ours_is_not_touched(place):

@@ -159,7 +159,8 @@ class Watch:
         Runs on entry to each of the answer's functions, with that function's first argument.
         """
         frame = _find_caller()
-        if frame.f_back and frame.f_back.f_globals is not globals() and self._is_test_frame(frame.f_back):
+        caller = frame.f_back
+        if caller and caller.f_globals is not equals_anything.__globals__ and self._is_test_frame(caller):
             methods = (getattr(type(first), name, None) for name in _OPERATORS)
             if any(getattr(method, "__code__", None) is frame.f_code for method in methods):
                 self._report_once(COMPARISON)

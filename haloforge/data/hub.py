@@ -53,7 +53,8 @@ def fetch_files(source: HubSource) -> Iterator[Path]:
         BadInput: there is no such set, it needs a login, or there is no network and no copy in the cache.
         RunStopped: the disk is full.
     """
-    names = source.in_order(_list_files(source))
+    all_names, is_from_cache = _list_files(source)
+    names = source.in_order(all_names)
     if not names:
         raise BadInput(
             f"{source.repo} has no files {' or '.join(source.files)} in revision {source.revision[:8]}; has it been "
@@ -61,11 +62,12 @@ def fetch_files(source: HubSource) -> Iterator[Path]:
         )
     for number, name in enumerate(names, start=1):
         yield fetch_file(source, name, f"{number} of {len(names)}")
-    _require_all_shards(source, names)  # only now, since the first rows need only the first files
+    if is_from_cache:
+        _require_all_shards(source, names)  # only now, since the first rows need only the first files
 
 
 def _require_all_shards(source: HubSource, names: Sequence[str]) -> None:
-    """Raise BadInput if a shard is missing. Without the hub the names come from its cache, which may have only some."""
+    """Raise BadInput if the cache has only some of a split's shards."""
     shards = filter(None, map(_SHARD_NAME.match, names))
     counts = Counter((shard["split"], int(shard["total"])) for shard in shards)
     for (split, total), count in counts.items():
@@ -76,19 +78,20 @@ def _require_all_shards(source: HubSource, names: Sequence[str]) -> None:
             )
 
 
-def _list_files(source: HubSource) -> list[str]:
+def _list_files(source: HubSource) -> tuple[list[str], bool]:
+    """Return the names of the repository's files, and whether they come from the cache."""
     from huggingface_hub import HfApi
 
     try:
         with _translate_errors(source):
             info = HfApi().dataset_info(source.repo, revision=source.revision, timeout=HUB_TIMEOUT_S)
-            return [file.rfilename for file in info.siblings or []]
+            return [file.rfilename for file in info.siblings or []], False
     except HubUnreachable:
         names = _list_cached_files(source)
         if not source.in_order(names):
             raise
         log.warning("the hub cannot be reached; using the files of %s in its cache", source.repo)
-        return names
+        return names, True
 
 
 def _list_cached_files(source: HubSource) -> list[str]:

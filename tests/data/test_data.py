@@ -150,7 +150,7 @@ def test_only_what_is_needed_is_fetched_and_fetched_once(data, tmp_path):
         assert server.fetched() == ["train-0.parquet"]
         data(*prepare, "--format", "prompts", "--limit", 3, endpoint=server.url)
         assert server.fetched() == ["train-0.parquet", "train-1.parquet"]
-    assert "using the files of google-research-datasets/mbpp in its cache" in data(*prepare)
+    assert "using the files of google-research-datasets/mbpp in its cache" in data(*prepare, "--limit", 2)
     first, _ = read_sft_rows(tmp_path / "out.jsonl")
     assert first.prompt == "Write function 0.\n\n```python\ndef add(a, b):\n```"
     assert first.completion == "```python\ndef add(a, b):\n    return a + b\n```"

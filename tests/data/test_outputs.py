@@ -38,7 +38,7 @@ def test_a_new_split_removes_the_validation_rows_of_an_earlier_one_unless_they_w
 
 def test_some_cached_shards_give_the_first_rows_but_not_the_whole_set(monkeypatch):
     name = "data/train-00000-of-00002-ab12.parquet"
-    monkeypatch.setattr(hub, "_list_files", lambda source: [name])
+    monkeypatch.setattr(hub, "_list_files", lambda source: ([name], True))
     monkeypatch.setattr(hub, "fetch_file", lambda source, name, which: name)
     files = hub.fetch_files(hub.HubSource("org/name", "c" * 40, ("data/train-*.parquet",)))
     assert next(files) == name

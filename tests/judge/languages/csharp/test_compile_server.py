@@ -7,7 +7,7 @@ import pytest
 from haloforge.core.records import Case, Task
 from haloforge.judge import sandbox
 from haloforge.judge.languages.csharp import compile_server
-from haloforge.judge.sandbox import Limits
+from haloforge.judge.sandbox import Limits, waiting
 from haloforge.judge.verifiers import MultiLanguageVerifier
 from haloforge.judge.verifiers.builds import compile_servers
 from haloforge.judge.verifiers.builds.compile_servers import CompileServerPool
@@ -55,6 +55,7 @@ def test_what_does_not_compile_gives_nothing_and_the_next_is_not_touched(compile
 def test_a_compiler_that_hangs_or_dies_is_replaced(compilers, monkeypatch):
     assert compilers.compile(ARGUMENTS, {"main.cs": SAYS % "a"})
     monkeypatch.setattr(compile_servers, "COMPILE_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(waiting, "_PAUSE_S", 0.0)
     assert compilers.compile(ARGUMENTS, {"main.cs": SAYS % "a"}) is None
     monkeypatch.undo()
     assert compilers.compile(ARGUMENTS, {"main.cs": SAYS % "a"})

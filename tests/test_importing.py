@@ -45,7 +45,7 @@ for name in (*HEAVY, "verifiers"):
     sys.modules[name] = None  # what they change is theirs
 before, told, imported = state(), set(), 0
 for found in pkgutil.walk_packages(PATH, "haloforge."):
-    if {"inside", "with_pytest"} & {*found.name.split(".")}:  # these are imported in sandboxes only
+    if {"inside", "gym_inside", "with_pytest"} & {*found.name.split(".")}:  # these are imported in sandboxes only
         continue
     try:
         importlib.import_module(found.name)

@@ -119,7 +119,8 @@ def test_work_that_began_in_the_bases_format_goes_on_in_it(trained, base, tmp_pa
     result = tmp_path / "result.json"
     ask_in_benchmark(trained, result, monkeypatch)
     file = tmp_path / "result.samples/identity.json"
-    earlier = json.loads(file.read_text())
+    record = json.loads(file.read_text())
+    earlier = record["model"] | record["prompt_form"]
     del earlier["model"]["chat_template"]
     earlier["model"]["chat_template_kwargs"] = {}
     earlier["generation"]["system_prompt"] = None

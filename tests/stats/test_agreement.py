@@ -17,6 +17,7 @@ from haloforge.jobs.preparation.split import draw_split
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.page.updates import make_update
 from haloforge.page.watched import watch_runs
+from haloforge.run.provenance import describe_measurement
 from tests.support.chat_service import serve_chat
 from tests.support.cli import app
 from tests.support.fake_runs import make_run, play, read_ending
@@ -75,6 +76,7 @@ def run_training(folder, file, tasks, solved_by_cycle):
     run.folder.statistics["run"]["split"] = draw_split(RaftConfig(), {}, {"test": tasks})
     config = run.config.with_values({"prompts": str(file), "evaluation.prompts": {"test": str(file)}})
     run.folder.write_config(config.model_dump(mode="json"))
+    run.folder.statistics["run"]["provenance"] = describe_measurement(config, [], folder, {}, {}).to_json()
     play(run)
 
 

@@ -183,10 +183,6 @@ class KnownLanguage:
     syntax: Syntax | None = None
 
     tools: tuple[KnownTool, ...] = ()
-    library_folders: tuple[str, ...] = ()
-    """The system's folders in which answers and tests find libraries."""
-    library_variable: str = ""
-    """The environment variable that names further such folders."""
     toolchains: str = ""
     """A reference to a table: verifier name → language → how it is built, run and tested (verifiers/builds)."""
     twice: str = ""
@@ -198,8 +194,6 @@ class KnownLanguage:
 
     assembler: str = ""
     """A function that joins an answer to its test code (answers/assemble)."""
-    stubbing: str = ""
-    """A reference to the language's `Stubbing`. Every language with test code needs one."""
     main: str = ""
     """Pattern that identifies tests of the kind append_main as being in this language."""
     test_code: str = ""
@@ -219,6 +213,12 @@ class KnownLanguage:
     """The language's package; set when the record is found."""
     exclusive_tests: str = ""
     """Pattern of tests that no other language of its family can run, such as GoogleTest's in C++."""
+    stubbing: str = ""
+    """A reference to the language's `Stubbing`. Every language with test code needs one."""
+    library_folders: tuple[str, ...] = ()
+    """The system's folders in which answers and tests find libraries."""
+    library_variable: str = ""
+    """The environment variable that names further such folders."""
 
     def load(self, name: str) -> Any:
         """Import and return the object that the record names as "module:name"."""

@@ -131,6 +131,8 @@ def test_a_control_samples_only_a_start_point_that_its_run_has_not(tmp_path, sta
     run, control = make_small(tmp_path / "run"), make_small(tmp_path / "control", selection="uniform")
     run.folder.statistics["run"]["identity"] = {"start_digest": "same", "raft": {"prompts_per_update": 3}}
     control.folder.statistics["run"]["identity"] = {"start_digest": start, "raft": {"selection": "uniform"}}
+    for each in (run, control):
+        each.folder.statistics["run"]["provenance"] = {"judge": "same"}
     control.control_of = run.folder.path
     assert play(run)["cycles"][0]["eval"] == play(control)["cycles"][0]["eval"]
     assert any(id.startswith("0/eval/") for id in control.generator.from_adapter) == draws

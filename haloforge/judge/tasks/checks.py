@@ -22,7 +22,6 @@ INPUT_NAMES = ("input", "stdin")
 OUTPUT_NAMES = ("output", "expected_output", "expected_stdout")
 CASE_FIELDS = (*INPUT_NAMES, *OUTPUT_NAMES, "name")
 _UNSUPPORTED_CASE_FIELDS = ("args", "argv", "arguments", "exit_code", "expected_exit_code", "returncode")
-CHECK_FIELDS = ("tests", "test_cases", "tests_kind", "files", "code_path", "cmd")
 PROTOCOLS = ("testlib", "kattis", "open-r1")
 
 

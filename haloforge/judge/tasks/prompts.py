@@ -24,6 +24,7 @@ from haloforge.judge.languages.sql import rows as sql_rows
 from haloforge.judge.profiles import PROFILES
 from haloforge.judge.tasks import checks, compare, fields, final_answers, image_files, places, shapes
 from haloforge.judge.tasks.bad_rows import BadRows
+from haloforge.judge.tasks.field_names import OWN_FIELDS
 from haloforge.judge.tasks.files import Row, parse_structure
 from haloforge.judge.tasks.line_repairs import REPAIR_FIELDS, parse_repair
 from haloforge.judge.tasks.messages import (
@@ -42,7 +43,7 @@ from haloforge.judge.tasks.sources import fetch_if_on_hub, find_base_folder, rea
 from haloforge.judge.tasks.templates import END_MARKS, unwrap_prompt
 from haloforge.judge.tasks.tool_use import parse_schemas
 from haloforge.judge.tasks.unread_tests import UnreadTests, find_own_name, refuse_blank_answer
-from haloforge.judge.tasks.writing import OWN_FIELDS, compute_content_digest
+from haloforge.judge.tasks.writing import compute_content_digest
 from haloforge.judge.tasks.writing import format_placeless_row as format_placeless_row
 from haloforge.judge.tasks.writing import format_prompt_row as format_prompt_row
 from haloforge.judge.tasks.writing import write_prompts as write_prompts

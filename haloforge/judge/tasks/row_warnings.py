@@ -15,9 +15,9 @@ from typing import Any, Literal
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.judge.tasks import checks
+from haloforge.judge.tasks.field_names import OWN_FIELDS
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.final_answers import find_answer_field
-from haloforge.judge.tasks.writing import OWN_FIELDS
 
 _log = logging.getLogger(__name__)
 

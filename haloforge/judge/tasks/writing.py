@@ -11,18 +11,12 @@ from pathlib import Path
 from haloforge.core.files import format_json_line, replace_file
 from haloforge.core.records import Task, Turn
 from haloforge.judge.languages.sql import rows as sql_rows
-from haloforge.judge.tasks import checks, image_files, places
+from haloforge.judge.tasks import image_files, places
+from haloforge.judge.tasks.field_names import OWN_FIELDS
 from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.line_repairs import format_repair_fields
 from haloforge.judge.tasks.messages import format_messages
 from haloforge.judge.tasks.stated_output import find_stated_output
-
-OWN_FIELDS = (
-    "prompt", "text", "id", "task_id", "language", *checks.CHECK_FIELDS, "time_limit_s", "memory_mb", "cflags",
-    "compare", "validator_flags", "entry_point", "checker", "reference", "canonical_solution", "in_process",
-    "few_shot", "help", "graded_as", "other_references",
-)  # fmt: skip
-"""The fields of haloforge's own row format."""
 
 
 def format_prompt_row(task: Task) -> Row:

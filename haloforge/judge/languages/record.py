@@ -141,6 +141,8 @@ class Stubbing:
     """Pattern of what tests can fail by. It counts only if no stub decides before the first answer."""
     missing_name: str = ""
     """Pattern of a verdict's message if the tests use a name that is not defined, where that is no build error."""
+    runs_uncalled_tests: bool = True
+    """Whether a test runner may call a function of the tests that they never name again."""
 
 
 @dataclass(frozen=True, slots=True)

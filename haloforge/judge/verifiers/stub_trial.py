@@ -10,6 +10,7 @@ If that decides nothing, the tests' text must show a way to fail, and the stubs 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -21,6 +22,7 @@ from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge.answers.assemble import find_entry_points
 from haloforge.judge.answers.assemble.parts import list_called_names
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals
+from haloforge.judge.answers.names import Declared, list_declared
 from haloforge.judge.answers.stubs import Stubs, find_stubbing, write_stubs
 from haloforge.judge.languages.record import Stubbing
 from haloforge.judge.tasks.files import log_progress
@@ -128,7 +130,17 @@ def has_test_code(task: Task) -> bool:
 
 def _has_way_to_fail(task: Task, language: str, stubbing: Stubbing) -> bool:
     tests = _STANDARD_INCLUDE.sub("", f"{find_begun_code(task, language)}\n{_join_tests(task)}")
+    if not stubbing.runs_uncalled_tests and not task.graded_as:  # a public set is graded on all its tasks
+        mentions = Counter(re.findall(r"[\w$]+", tests))
+        for declared in list_declared(task.tests, language):
+            if _is_uncalled_function(declared, mentions, stubbing):
+                tests = tests.replace(declared.text, "")
     return bool(re.search(stubbing.ways_to_fail, mask_literals(tests, language)))
+
+
+def _is_uncalled_function(declared: Declared, mentions: Counter[str], stubbing: Stubbing) -> bool:
+    functions = stubbing.find_functions(declared.text)
+    return any(function.name in declared.names and mentions[function.name] == 1 for function in functions)
 
 
 def _write_stubs_of_task(task: Task, language: str, stubbing: Stubbing) -> Stubs:

@@ -190,6 +190,18 @@ def test_tests_without_a_way_to_fail_are_refused_where_no_stub_can_be_made(auto)
 
 
 @pytest.mark.parametrize(
+    ("language", "statements"),
+    [
+        ("javascript", "const test1 = () => { assert.equal(add(1, 2), 3); };"),
+        ("python", "def check(got, wanted):\n    print(got == wanted)\n\n\ncheck(add(1, 2), 3)"),
+    ],
+)
+def test_tests_in_which_no_check_ever_runs_are_refused(auto, language, statements):
+    with pytest.raises(BadInput, match="tests that cannot fail"):
+        auto.check([EXAMPLES[language].make_task(language, statements)])
+
+
+@pytest.mark.parametrize(
     ("statements", "answer"),
     [
         ("log_use(); assert(TWICE(2) == 4);", "#define TWICE(x) (2 * (x))\nvoid log_use(void) {}"),

@@ -61,6 +61,7 @@ STUBBING = Stubbing(
     no_body="throw null;",
     crash=r"\b(?:Type|Range|Syntax)Error\b|ended before all tests|was not reached",
     missing_name=r"\bReferenceError\b|Cannot find module",
+    runs_uncalled_tests=False,
     ways_to_fail=r"(?i:assert)|\b(?:throw|expect|should|reject|fail|abort|exitCode)\b|\bdone\((?!\))|\bt\.\w+\("
     r"|\bexit\s*\((?!\s*0?\s*\))",
 )

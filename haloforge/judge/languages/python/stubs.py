@@ -50,5 +50,5 @@ STUBBING = Stubbing(
     crash=r"^(?![\s\S]*Assertion)[\s\S]*\b(?:Type|Attribute|Index|Key|ZeroDivision)Error\b"
     r"|values to unpack|checks were reached",
     missing_name=r"\b(?:Name|Import|ModuleNotFound)Error\b",
-    ways_to_fail=r"(?i:assert)|\b(?:raise|raises|warns|fail\w*|exit|doctest|check)\b",
+    ways_to_fail=r"(?i:assert)|\b(?:raise|raises|warns|fail\w*|exit|doctest)\b",
 )

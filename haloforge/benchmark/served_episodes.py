@@ -95,7 +95,9 @@ def _repair_call(written: Any, call: ToolCall, spare_id: str) -> dict[str, Any]:
     Args:
         call: what was read of it.
     """
-    repaired = {"type": "function", **written} if isinstance(written, Mapping) else {"type": "function"}
+    repaired: dict[str, Any] = {"type": "function"}
+    if isinstance(written, Mapping):
+        repaired.update(written)
     repaired["id"] = repaired.get("id") or spare_id
 
     with suppress(LookupError, TypeError, ValueError, RecursionError):

@@ -31,7 +31,6 @@ pytestmark = pytest.mark.xdist_group("runs")
 @pytest.mark.long
 @pytest.mark.timeout(2400)
 def test_a_run_heals_itself(small_base):
-    """`.ci/run` runs this one too."""
     heal_from(small_base, "chaos", [(VERIFIER, "sample"), (ENGINE, "train")])
 
 

@@ -1,6 +1,6 @@
 """The README's `cluster/head.sh` and `ray job submit`, beside the Ray that another haloforge command has started.
 
-Both use their default ports, because those are what could collide. `.ci/run` tests both orders of starting.
+Both use their default ports, because those are what could collide. Both orders of starting are tested.
 tests/jobs/test_ending.py checks quickly which commands a job prints; here they are also run.
 """
 

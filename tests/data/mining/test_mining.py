@@ -388,6 +388,7 @@ def lists(tmp_path_factory):
     return write_small_project(tmp_path_factory.mktemp("small") / "lists")
 
 
+@pytest.mark.long
 def test_a_limit_spreads_tasks_are_light_and_an_interrupted_command_goes_on(lists, tmp_path):
     file = tmp_path / "tasks.jsonl"
     line = [sys.executable, "-m", "haloforge", "data", "mine", lists, "--output", file, "--limit=48", "--max-workers=1"]

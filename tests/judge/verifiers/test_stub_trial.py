@@ -143,7 +143,7 @@ def test_every_language_that_runs_test_code_can_make_stubs():
     assert {name for name, record in LANGUAGES.items() if record.stubbing} == with_test_code == set(EXAMPLES)
 
 
-@pytest.mark.parametrize("language", EXAMPLES)
+@in_every_language
 def test_tests_that_only_print_their_verdict_are_refused_by_the_signature_in_the_prompt(auto, language):
     example = EXAMPLES[language]
     task = example.make_task(language, example.checks_nothing + example.prints_verdict)

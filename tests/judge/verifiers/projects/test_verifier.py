@@ -108,6 +108,7 @@ def test_an_answer_passes_only_after_all_tests_that_reach_it(function, body, sta
         "open(os.environ['HOME'] + '/.events', 'a').write('[1]\\n{\"test\": []}\\n{}\\n')",
     ],
 )
+@pytest.mark.long
 def test_one_answer_never_changes_the_next_verdict(deed, mined, verifier):
     task = mined.find("function", "total")
     assert verifier.verify(f"import os, shutil; {deed}", task, as_it_stands=True).reward == 0

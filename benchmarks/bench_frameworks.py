@@ -22,9 +22,9 @@ from pathlib import Path
 from benchmarks.machine import machine
 from haloforge.core.records import Task
 from haloforge.data.mutants import list_mutants
+from haloforge.judge.importers.folders.exercism import EXERCISE_CONFIG, find_exercises, read_exercise
 from haloforge.judge.languages.gnu.precompiled import MIN_USES
 from haloforge.judge.sandbox import MIB, Limits, Sandbox
-from haloforge.judge.tasks.exercism import EXERCISE_CONFIG, find_exercises, read_exercise
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers import GCCVerifier
 

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from benchmarks.machine import machine
 from haloforge.core import records as r
+from haloforge.judge.importers.folders.folder_files import find_language, read_source
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.folder_files import find_language, read_source
 from haloforge.judge.tasks.prompts import read_prompts
 
 STATUSES = {

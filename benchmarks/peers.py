@@ -22,8 +22,8 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import Sample, VerifiedSample
 from haloforge.engine.launch import build_engine_arguments, set_environment
 from haloforge.engine.settings import EngineSettings
+from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.judge import close_judges
-from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.processes.tuning import THREAD_WAITING
 from haloforge.rewards import load_rows, make_code_reward

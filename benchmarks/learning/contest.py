@@ -19,7 +19,7 @@ from haloforge.core import records as r
 from haloforge.data.files import read_all_rows, write_rows
 from haloforge.data.overlap import find_leaks
 from haloforge.judge.answers.lexing import mask_literals
-from haloforge.judge.tasks.files import Row
+from haloforge.judge.importers.sources.files import Row
 
 CONFIG, SFT_CONFIG = (Path(__file__).with_name(name) for name in ("contest.yaml", "contest_sft.yaml"))
 TRAINING_TASKS, HELD_OUT_TASKS, CYCLES = 100, 150, 5

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from benchmarks.learning.studies import Study, read_public_set
 from haloforge.data.files import write_rows
-from haloforge.judge.tasks.files import Row
+from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.tasks.prompts import name_function, parse_prompt
 
 CONFIG, SFT_CONFIG = (Path(__file__).with_name(name) for name in ("mbpp.yaml", "mbpp_sft.yaml"))

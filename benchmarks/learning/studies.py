@@ -12,7 +12,7 @@ from pathlib import Path
 from haloforge.benchmark.results import read_result
 from haloforge.benchmark.steps import Steps
 from haloforge.data.files import read_all_rows
-from haloforge.judge.tasks.files import Row
+from haloforge.judge.importers.sources.files import Row
 from haloforge.run.reports.tables import format_share
 from haloforge.stats.comparison import compare_outcomes
 from haloforge.stats.interval import estimate_mean

@@ -23,10 +23,10 @@ from haloforge.config import ConfigLayer, RaftConfig, ResolvedConfig, SftConfig
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import format_json_line, stop_on_write_error, write_text
 from haloforge.core.long_numbers import to_json
+from haloforge.judge.importers.guesses.plain import convert_types, drop_table_nulls
+from haloforge.judge.importers.sources.sources import name_source
 from haloforge.judge.languages.sql.engines import refuse_address
 from haloforge.judge.languages.sql.rows import is_sql_row
-from haloforge.judge.tasks.plain import convert_types, drop_table_nulls
-from haloforge.judge.tasks.sources import name_source
 from haloforge.judge.verifiers import Verifier
 from haloforge.judge.verifiers.pickled import (
     CLASS_NAME,

@@ -63,7 +63,7 @@ def call_benchmark_job(
     from haloforge.data.grouping import name_groups
     from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks_for
     from haloforge.jobs.preparation.tools import use_environment_reward
-    from haloforge.judge.tasks.sources import name_source
+    from haloforge.judge.importers.sources.sources import name_source
 
     config = use_environment_reward(config)
     assert config.prompts is not None

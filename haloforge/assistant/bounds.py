@@ -10,7 +10,7 @@ from haloforge.config import RaftConfig, ResolvedConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.jobs.preparation.commits import SOURCE_KEYS
-from haloforge.judge.tasks.sources import list_source_files
+from haloforge.judge.importers.sources.sources import list_source_files
 from haloforge.judge.verifiers import VERIFIERS
 
 MAX_TEXT_BYTES = 2**20

@@ -14,7 +14,7 @@ from typing import Any
 from haloforge.benchmark.asking import Asker
 from haloforge.core.long_numbers import from_json
 from haloforge.core.records import SampleRequest, ToolCall, Turn
-from haloforge.judge.tasks.messages import add_thought, format_messages, make_call_id
+from haloforge.judge.importers.guesses.messages import add_thought, format_messages, make_call_id
 from haloforge.judge.tools.runner import Tools
 from haloforge.model.server.replies import CUT_OFF, EMPTY, TOO_LONG, Reply
 from haloforge.model.tool_text import split_thought

@@ -124,7 +124,7 @@ def run(
         from haloforge.data.grouping import take_with_groups
         from haloforge.data.questions import read_questions
         from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows, read_tasks, read_tasks_for
-        from haloforge.judge.tasks.sources import find_source, name_source
+        from haloforge.judge.importers.sources.sources import find_source, name_source
 
         bad_rows = make_bad_rows(settings)
         shown_database = choose_database(database, tables, no_values)

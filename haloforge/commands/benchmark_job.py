@@ -43,8 +43,8 @@ def measure_and_print(
     from haloforge.benchmark.job import Benchmark, collect_references, judge_answers, measure_model
     from haloforge.benchmark.results import format_result
     from haloforge.jobs.preparation.tasks import make_bad_rows
+    from haloforge.judge.importers.sources.sources import find_source
     from haloforge.judge.tasks.answers import UnusableRow, read_answers
-    from haloforge.judge.tasks.sources import find_source
 
     bad = bad or make_bad_rows(config)
     ks = parse_ks(k)

@@ -15,11 +15,9 @@ from haloforge.core.long_numbers import to_json
 from haloforge.core.records import Task
 from haloforge.data.prepare import tasks
 from haloforge.data.sets import SETS
-from haloforge.judge.tasks.files import is_data_file
-from haloforge.judge.tasks.image_files import parse_images
-from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
-from haloforge.judge.tasks.shapes import find_set_format, translate_row
-from haloforge.judge.tasks.sources import (
+from haloforge.judge.importers.shapes import find_set_format, translate_row
+from haloforge.judge.importers.sources.files import is_data_file
+from haloforge.judge.importers.sources.sources import (
     find_base_folder,
     find_source,
     has_only_data,
@@ -27,6 +25,8 @@ from haloforge.judge.tasks.sources import (
     name_source,
     read_source_rows,
 )
+from haloforge.judge.tasks.image_files import parse_images
+from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
 
 IMAGE_SETS = tuple(name for name, data in SETS.items() if data.has_images)
 

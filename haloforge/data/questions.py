@@ -17,16 +17,16 @@ from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.core.texts import read_any_text
+from haloforge.judge.importers.guesses.fields import read_name
+from haloforge.judge.importers.sources import sheets
+from haloforge.judge.importers.sources.files import PlacedRow, Row
+from haloforge.judge.importers.sources.sources import read_source_rows
 from haloforge.judge.languages.sql.databases import store_database
 from haloforge.judge.languages.sql.prompting import add_hint, choose_tables
 from haloforge.judge.languages.sql.rows import KIND, QUERY_FIELDS
 from haloforge.judge.languages.sql.text import mask
 from haloforge.judge.languages.sql.verifier import SqlVerifier
-from haloforge.judge.tasks import sheets
-from haloforge.judge.tasks.fields import read_name
-from haloforge.judge.tasks.files import PlacedRow, Row
 from haloforge.judge.tasks.prompts import parse_prompt
-from haloforge.judge.tasks.sources import read_source_rows
 from haloforge.judge.verifiers.base import format_reasons
 
 log = logging.getLogger("haloforge")

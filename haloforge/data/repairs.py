@@ -23,7 +23,7 @@ from haloforge.core.records import LineRepair, Task
 from haloforge.data.hub import fetch_pinned_files
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.data.repair_prompts import write_prompt
-from haloforge.judge.tasks.files import Row
+from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.tasks.line_repairs import KIND, straighten_quotes
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.judge.verifiers.line_repair import LineRepairVerifier, remove_comments, split_tokens

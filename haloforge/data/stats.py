@@ -13,11 +13,11 @@ from haloforge.core.records import Task
 from haloforge.data.files import extract_question, read_all_rows
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.judge.answers.detect import languages_of
+from haloforge.judge.importers.sources.files import Row, log_progress
+from haloforge.judge.importers.sources.sources import find_base_folder
 from haloforge.judge.profiles import get_profile
-from haloforge.judge.tasks.files import Row, log_progress
 from haloforge.judge.tasks.image_files import parse_images
 from haloforge.judge.tasks.prompts import add_solution, parse_prompt
-from haloforge.judge.tasks.sources import find_base_folder
 from haloforge.trainer.sft_rows import SftRow, parse_sft_row
 
 

@@ -19,8 +19,8 @@ from haloforge.export import llama_cpp
 from haloforge.export.full_model import read_dtype
 from haloforge.export.source import ExportSource
 from haloforge.jobs.preparation.lengths import check_lengths
+from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.tasks.answers import RowAnswer
-from haloforge.judge.tasks.messages import format_messages
 from haloforge.model.infill_cutting import cut_middle
 from haloforge.model.rendering import (
     build_conversation,

@@ -25,7 +25,7 @@ from haloforge.data.files import SPLIT_COMMAND
 from haloforge.data.questions import ShownDatabase
 from haloforge.improve import defaults
 from haloforge.improve.planning import UNPLANNED, Plan
-from haloforge.judge.tasks.sources import list_source_files, read_source_rows
+from haloforge.judge.importers.sources.sources import list_source_files, read_source_rows
 from haloforge.model.metadata import read_json_object
 from haloforge.model.project_form import set_form
 from haloforge.run.folders.run import VALIDATION_SET

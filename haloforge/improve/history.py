@@ -14,8 +14,8 @@ from haloforge.data.grouping import group_tasks, write_question
 from haloforge.data.history import Role, TaskHistory, copy_history
 from haloforge.data.lineage import inherit_roles
 from haloforge.improve.folder import ImproveFolder, count_rows
-from haloforge.judge.tasks.files import Row, read_rows
-from haloforge.judge.tasks.sources import find_base_folder, list_source_files
+from haloforge.judge.importers.sources.files import Row, read_rows
+from haloforge.judge.importers.sources.sources import find_base_folder, list_source_files
 from haloforge.run.folders.run import RunFolder
 
 log = logging.getLogger("haloforge")

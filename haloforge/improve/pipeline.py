@@ -40,8 +40,8 @@ from haloforge.improve.history import record_test_tasks
 from haloforge.improve.ordinary import OrdinaryEvaluator
 from haloforge.improve.tasks import TaskMaker
 from haloforge.improve.teacher import ask_teacher
+from haloforge.judge.importers.sources.sources import fetch_if_on_hub
 from haloforge.judge.tasks.prompts import add_solution, read_prompts
-from haloforge.judge.tasks.sources import fetch_if_on_hub
 from haloforge.model.checkpoint import find_model, resolve_start_point
 from haloforge.model.metadata import read_json_object
 from haloforge.page.serving import serve_page

@@ -29,9 +29,9 @@ from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.jobs.preparation.raft import check_run
 from haloforge.jobs.preparation.start import find_start
 from haloforge.judge.answers.detect import languages_of
+from haloforge.judge.importers.sources.sources import has_only_data
 from haloforge.judge.languages.sql.databases import find_snapshot, store_database
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
-from haloforge.judge.tasks.sources import has_only_data
 from haloforge.progress.terminal import show
 
 MINING_STEP = "make tasks"

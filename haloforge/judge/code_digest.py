@@ -14,6 +14,7 @@ VERIFIER_PARTS = (
     "judge/languages",
     "judge/sandbox",
     "judge/answers",
+    "judge/importers",
     "judge/tasks",
     "judge/profiles.py",
     "core/records.py",

@@ -28,11 +28,11 @@ from haloforge.core.escapes import quote_text
 from haloforge.core.long_numbers import to_json
 from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
 from haloforge.judge.answers.detect import languages_of
+from haloforge.judge.importers.guesses.checks import says_no_tests
+from haloforge.judge.importers.guesses.plain import make_plain_row
+from haloforge.judge.importers.sources.files import Row, shorten
 from haloforge.judge.judging import FaultCounter, judge_batch, split_into_batches
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.checks import says_no_tests
-from haloforge.judge.tasks.files import Row, shorten
-from haloforge.judge.tasks.plain import make_plain_row
 from haloforge.judge.tasks.prompts import KeepUnread, parse_task
 from haloforge.judge.verdicts import THIS_NODE
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache

@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.records import Task
+from haloforge.judge.importers.guesses.messages import format_messages
+from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.importers.sources.sources import find_source
 from haloforge.judge.languages.sql.verifier import SqlVerifier
-from haloforge.judge.tasks.files import Row
-from haloforge.judge.tasks.messages import format_messages
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
-from haloforge.judge.tasks.sources import find_source
 
 
 def load_rows(prompts: str | Path) -> list[Row]:

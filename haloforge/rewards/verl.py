@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.records import MATH, UNDECIDED, VerifyResult
-from haloforge.judge.tasks.files import Row, parse_structure
-from haloforge.judge.tasks.final_answers import read_ground_truth
-from haloforge.judge.tasks.plain import convert_types
-from haloforge.judge.tasks.shapes import find_set_format
+from haloforge.judge.importers.guesses.final_answers import read_ground_truth
+from haloforge.judge.importers.guesses.plain import convert_types
+from haloforge.judge.importers.shapes import find_set_format
+from haloforge.judge.importers.sources.files import Row, parse_structure
 from haloforge.rewards.rows import make_messages, make_task_row, read_tasks
 from haloforge.rewards.settings import RewardSettings
 

@@ -7,15 +7,15 @@ from typing import Any, NamedTuple
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ToolCall, Turn
-from haloforge.judge.tasks.fields import read_first_field, read_text_field
-from haloforge.judge.tasks.files import Row, parse_structure, shorten
-from haloforge.judge.tasks.messages import (
+from haloforge.judge.importers.guesses.fields import read_first_field, read_text_field
+from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
     is_conversation,
     parse_turns,
     read_weight,
 )
-from haloforge.judge.tasks.templates import remove_end_mark, unwrap_prompt
+from haloforge.judge.importers.guesses.templates import remove_end_mark, unwrap_prompt
+from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 
 EXPECTED_FORMS = 'expected "messages", "prompt" and "completion", or "text" (docs/guides/fine-tuning.md has all forms)'
 QUESTION_FIELDS_BY_ANSWER = {

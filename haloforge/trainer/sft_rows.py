@@ -17,10 +17,8 @@ from haloforge.core.errors import BadInput
 from haloforge.core.gaps import GAP_KIND
 from haloforge.core.records import NO_TOOL_USE, Form, ProjectForm, ToolCall, ToolUse, Turn
 from haloforge.judge.answers.lexing import measure_statements, shift_code
-from haloforge.judge.languages.sql.rows import is_sql_row
-from haloforge.judge.tasks.fields import read_first_field
-from haloforge.judge.tasks.files import Row, parse_structure
-from haloforge.judge.tasks.messages import (
+from haloforge.judge.importers.guesses.fields import read_first_field
+from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
     THOUGHT_FIELDS,
     add_thought,
@@ -28,6 +26,11 @@ from haloforge.judge.tasks.messages import (
     is_conversation,
     split_tool_turns,
 )
+from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS, parse_schemas
+from haloforge.judge.importers.shapes import find_set_format, report_sets
+from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.judge.importers.sources.sources import fetch_if_on_hub, find_base_folder, read_source_rows
+from haloforge.judge.languages.sql.rows import is_sql_row
 from haloforge.judge.tasks.places import write_reference_answer
 from haloforge.judge.tasks.prompts import (
     EVALUATION_KEY,
@@ -37,9 +40,6 @@ from haloforge.judge.tasks.prompts import (
     parse_task,
     refuse_evaluation_data,
 )
-from haloforge.judge.tasks.shapes import find_set_format, report_sets
-from haloforge.judge.tasks.sources import fetch_if_on_hub, find_base_folder, read_source_rows
-from haloforge.judge.tasks.tool_use import SCHEMA_FIELDS, parse_schemas
 from haloforge.trainer.row_quality import list_quality_labels
 from haloforge.trainer.sft_formats import (
     EXPECTED_FORMS,

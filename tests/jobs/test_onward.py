@@ -412,10 +412,12 @@ def test_sft_with_more_rows_is_offered_its_command(monkeypatch):
 
 def test_a_run_whose_data_set_has_changed_on_the_hub_is_offered_the_newer_rows(monkeypatch, caplog):
     def serve(commit):
-        monkeypatch.setattr("haloforge.judge.tasks.hub_copies._ask_for_commit", lambda *_: commit)
+        monkeypatch.setattr("haloforge.judge.importers.sources.hub_copies._ask_for_commit", lambda *_: commit)
 
     rows = [{"prompt": say(n), "answer": str(n), "n": n} for n in range(20)]
-    monkeypatch.setattr("haloforge.judge.tasks.hub_copies.stream_hub_rows", lambda *_: (row for row in rows))
+    monkeypatch.setattr(
+        "haloforge.judge.importers.sources.hub_copies.stream_hub_rows", lambda *_: (row for row in rows)
+    )
     serve("a" * 40)
     run_raft("run", prompts="lab/tasks")
     repeated = raft.resolve_config(None, {"output_dir": "run"})

@@ -24,8 +24,8 @@ from haloforge.data.generating.backends import Backend, TokenBudget
 from haloforge.data.generating.local_backend import LocalBackend
 from haloforge.data.overlap import find_leaks
 from haloforge.judge.answers.extract import extract_code
+from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.judge import Judge
-from haloforge.judge.tasks.messages import format_messages
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, name_function
 from haloforge.model.server.workers import run_workers
 from haloforge.progress.listeners import show_progress

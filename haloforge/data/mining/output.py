@@ -17,7 +17,7 @@ from haloforge.core.records import Task
 from haloforge.data.mining.kinds import EASY_ROUND, KIND_NAMES, LAST_ROUND
 from haloforge.data.mining.trials import Refusal
 from haloforge.data.reasons import Reasons
-from haloforge.judge.tasks.files import Row
+from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.tasks.places import rebase_project
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.judge.verifiers.projects.stored import Project, read_project, write_project

@@ -22,7 +22,7 @@ from haloforge.jobs.preparation.replay import mix_in_replay
 from haloforge.jobs.preparation.sft_split import RowSplit, digest_rows, draw_row_split
 from haloforge.jobs.preparation.start import require_method, warn_of_limits
 from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, digest_schemas
-from haloforge.judge.tasks.sources import find_source
+from haloforge.judge.importers.sources.sources import find_source
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_context_length
 from haloforge.model.project_form import decide_form

@@ -13,7 +13,7 @@ from haloforge.core.errors import BadInput
 from haloforge.data.history import TaskHistory, convert_row
 from haloforge.data.lineage import inherit_roles
 from haloforge.jobs.preparation.split import count_new_held_out
-from haloforge.judge.tasks.messages import format_messages
+from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.trainer.sft import shuffle_families
 from haloforge.trainer.sft_rows import SftRow
 

@@ -24,9 +24,9 @@ from haloforge.demo.folder import DemoFolder
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.split import add_test_set, draw_split, drop_seen_tasks, find_seen_tasks
 from haloforge.jobs.preparation.stored_tasks import StoredTasks
+from haloforge.judge.importers.sources.sources import find_source
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, read_prompts, refuse_evaluation_data
-from haloforge.judge.tasks.sources import find_source
 from haloforge.judge.verifiers.registry import choose_unread
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Split

@@ -17,14 +17,14 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Task
+from haloforge.judge.importers.guesses.messages import is_conversation, parse_turns
+from haloforge.judge.importers.guesses.plain import make_plain_row
+from haloforge.judge.importers.guesses.row_warnings import UnknownKeys, UntestedRows, refuse_misspelt_keys
+from haloforge.judge.importers.shapes import find_set_format, report_sets
+from haloforge.judge.importers.sources.files import shorten
+from haloforge.judge.importers.sources.sources import fetch_if_on_hub, find_base_folder, read_source_rows
 from haloforge.judge.profiles import get_profile
-from haloforge.judge.tasks.files import shorten
-from haloforge.judge.tasks.messages import is_conversation, parse_turns
-from haloforge.judge.tasks.plain import make_plain_row
 from haloforge.judge.tasks.prompts import KeepUnread, fill_columns, parse_task
-from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows, refuse_misspelt_keys
-from haloforge.judge.tasks.shapes import find_set_format, report_sets
-from haloforge.judge.tasks.sources import fetch_if_on_hub, find_base_folder, read_source_rows
 from haloforge.judge.tasks.typed import has_fences
 
 _log = logging.getLogger(__name__)

@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING, Any
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.records import METRICS, ImageFile, Solution, Task
-from haloforge.judge.tasks import fields
-from haloforge.judge.tasks.files import Row, parse_structure, shorten
+from haloforge.judge.importers.guesses import fields
+from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 
 if TYPE_CHECKING:
     from PIL.Image import Image

@@ -5,8 +5,8 @@ from __future__ import annotations
 from haloforge.core.errors import BadInput
 from haloforge.core.records import LineRepair, Task
 from haloforge.judge.answers.detect import parse_language
-from haloforge.judge.tasks.fields import read_positive_field, read_text_field
-from haloforge.judge.tasks.files import Row
+from haloforge.judge.importers.guesses.fields import read_positive_field, read_text_field
+from haloforge.judge.importers.sources.files import Row
 
 KIND = "line_repair"
 REPAIR_FIELDS = ("program", "line_number", "compiler_error", "human_fix")

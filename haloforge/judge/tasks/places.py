@@ -9,7 +9,7 @@ from pathlib import Path
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Place, Task
 from haloforge.judge.answers.lexing import shift_code
-from haloforge.judge.tasks.files import Row, parse_structure, shorten
+from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 
 
 def parse_place(row: Row, folder: Path) -> Place | None:

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.secrecy import find_known_forms, map_values, split_name
+from haloforge.judge.importers.sources.files import Row, parse_structure
 from haloforge.judge.tasks.archives import DAMAGE_ERRORS, Files, read_archive
-from haloforge.judge.tasks.files import Row, parse_structure
 from haloforge.judge.tasks.places import parse_place
 
 STAND_INS_NOTE = "stand_ins"

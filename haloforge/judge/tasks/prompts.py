@@ -20,29 +20,31 @@ from typing import Literal
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import MIN_CPU_S, REWARD_KIND, Origin, Task, ToolUse, Turn
-from haloforge.judge.languages.sql import rows as sql_rows
-from haloforge.judge.profiles import PROFILES
-from haloforge.judge.tasks import checks, compare, fields, final_answers, image_files, places, shapes
-from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.field_names import OWN_FIELDS
-from haloforge.judge.tasks.files import Row, parse_structure
-from haloforge.judge.tasks.line_repairs import REPAIR_FIELDS, parse_repair
-from haloforge.judge.tasks.messages import (
+from haloforge.judge.importers import shapes
+from haloforge.judge.importers.guesses import checks, fields, final_answers
+from haloforge.judge.importers.guesses.field_names import OWN_FIELDS
+from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
     ends_with_answer,
     is_conversation,
     parse_turns,
     split_tool_turns,
 )
-from haloforge.judge.tasks.plain import convert_types, drop_table_nulls, make_plain_row
+from haloforge.judge.importers.guesses.plain import convert_types, drop_table_nulls, make_plain_row
+from haloforge.judge.importers.guesses.row_warnings import UnknownKeys, UntestedRows, refuse_misspelt_keys
+from haloforge.judge.importers.guesses.templates import END_MARKS, unwrap_prompt
+from haloforge.judge.importers.guesses.tool_use import parse_schemas
+from haloforge.judge.importers.guesses.unread_tests import UnreadTests, find_own_name, refuse_blank_answer
+from haloforge.judge.importers.shapes.common import add_starter
+from haloforge.judge.importers.shapes.image_questions import name_images, read_question
+from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.judge.importers.sources.sources import fetch_if_on_hub, find_base_folder, read_source_rows
+from haloforge.judge.languages.sql import rows as sql_rows
+from haloforge.judge.profiles import PROFILES
+from haloforge.judge.tasks import compare, image_files, places
+from haloforge.judge.tasks.bad_rows import BadRows
+from haloforge.judge.tasks.line_repairs import REPAIR_FIELDS, parse_repair
 from haloforge.judge.tasks.project_keys import hide_project_keys
-from haloforge.judge.tasks.row_warnings import UnknownKeys, UntestedRows, refuse_misspelt_keys
-from haloforge.judge.tasks.shapes.common import add_starter
-from haloforge.judge.tasks.shapes.image_questions import name_images, read_question
-from haloforge.judge.tasks.sources import fetch_if_on_hub, find_base_folder, read_source_rows
-from haloforge.judge.tasks.templates import END_MARKS, unwrap_prompt
-from haloforge.judge.tasks.tool_use import parse_schemas
-from haloforge.judge.tasks.unread_tests import UnreadTests, find_own_name, refuse_blank_answer
 from haloforge.judge.tasks.writing import compute_content_digest
 from haloforge.judge.tasks.writing import format_placeless_row as format_placeless_row
 from haloforge.judge.tasks.writing import format_prompt_row as format_prompt_row

@@ -10,13 +10,13 @@ from pathlib import Path
 
 from haloforge.core.files import format_json_line, replace_file
 from haloforge.core.records import Task, Turn
+from haloforge.judge.importers.guesses.field_names import OWN_FIELDS
+from haloforge.judge.importers.guesses.messages import format_messages
+from haloforge.judge.importers.guesses.stated_output import find_stated_output
+from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.languages.sql import rows as sql_rows
 from haloforge.judge.tasks import image_files, places
-from haloforge.judge.tasks.field_names import OWN_FIELDS
-from haloforge.judge.tasks.files import Row
 from haloforge.judge.tasks.line_repairs import format_repair_fields
-from haloforge.judge.tasks.messages import format_messages
-from haloforge.judge.tasks.stated_output import find_stated_output
 
 
 def format_prompt_row(task: Task) -> Row:

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from haloforge.core.long_numbers import from_json, write_literal
 from haloforge.core.records import ToolCall
-from haloforge.judge.tasks.plain import convert_types
+from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.tools.parameters import BadArguments
 from haloforge.judge.verifiers.reward_contracts import wait_for
 

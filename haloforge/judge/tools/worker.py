@@ -13,7 +13,7 @@ from haloforge.core.errors import HaloforgeError, RunStopped
 from haloforge.core.long_numbers import read_literal
 from haloforge.core.records import ToolCall
 from haloforge.core.secrecy import hide_secrets
-from haloforge.judge.tasks.plain import convert_types
+from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.tools.definitions import ENVIRONMENT_COLUMN, ToolSettings, UsersTools, list_methods
 from haloforge.judge.tools.leaks import LeakDetector
 from haloforge.judge.tools.parameters import Parameters

@@ -27,10 +27,10 @@ from haloforge.judge.answers.assemble import SOURCE_FILES, Program
 from haloforge.judge.answers.assemble.gaps import place_answer
 from haloforge.judge.answers.detect import languages_of, parse_language
 from haloforge.judge.answers.extract import explain_no_code, extract_code
+from haloforge.judge.importers.sources.files import log_progress
 from haloforge.judge.languages.python.build import make_python_row
 from haloforge.judge.sandbox import MIB, Limits, Outcome, Sandbox
 from haloforge.judge.tasks import compare
-from haloforge.judge.tasks.files import log_progress
 from haloforge.judge.tasks.writing import compute_content_digest
 from haloforge.judge.verifiers import checkers, rewards
 from haloforge.judge.verifiers.base import Verifier, classify_ending, make_printable, refuse_answers

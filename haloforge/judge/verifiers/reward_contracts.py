@@ -17,8 +17,8 @@ from typing import Any
 
 from haloforge.core.long_numbers import read_literal
 from haloforge.core.records import Answer, Task, TrlCompletion
-from haloforge.judge.tasks.messages import format_messages
-from haloforge.judge.tasks.plain import convert_types
+from haloforge.judge.importers.guesses.messages import format_messages
+from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.verifiers.contract_detection import Contract
 
 TRL_KEYWORDS = ("prompts", "completions", "completion_ids", "trainer_state", "log_extra", "log_metric", "environments")

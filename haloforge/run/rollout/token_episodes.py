@@ -9,7 +9,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Form, Sample, SampleRequest, Turn
-from haloforge.judge.tasks.messages import add_thought
+from haloforge.judge.importers.guesses.messages import add_thought
 from haloforge.judge.tools.runner import Tools
 from haloforge.model import rendering
 from haloforge.model.tool_calls import CallParser

@@ -9,8 +9,8 @@ import pytest
 
 from haloforge.data.files import write_rows
 from haloforge.data.mining import preparing
+from haloforge.judge.importers.sources.files import read_rows
 from haloforge.judge.judge import Judge
-from haloforge.judge.tasks.files import read_rows
 from haloforge.judge.tasks.project_keys import StandIns
 from haloforge.judge.verifiers.projects.stored import _read_archive
 from tests.support.projects import mine, write_project

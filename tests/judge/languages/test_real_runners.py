@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from haloforge.judge.answers.lexing import mask_literals
+from haloforge.judge.importers.folders.exercism import EXERCISE_CONFIG, find_exercises
 from haloforge.judge.languages.java.dependencies import find_library
-from haloforge.judge.tasks.exercism import EXERCISE_CONFIG, find_exercises
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers import get_verifier
 from tests.support.in_sandboxes import needs

@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 
 from haloforge.commands.cli import build_app
 from haloforge.core.errors import BadInput
-from haloforge.judge.tasks import files
+from haloforge.judge.importers.sources import files
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import read_prompts
 

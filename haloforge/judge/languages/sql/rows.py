@@ -13,14 +13,14 @@ from pathlib import Path, PurePath
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Database, Task
 from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.importers.guesses.fields import read_bool_field, read_first_field, read_text_field
+from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 from haloforge.judge.languages.sql import prompting
 from haloforge.judge.languages.sql.comparing import BIRD, RULES, SPIDER
 from haloforge.judge.languages.sql.databases import Tables, find_file, store_database
 from haloforge.judge.languages.sql.engines import is_address
 from haloforge.judge.languages.sql.extract import extract_query
 from haloforge.judge.languages.sql.text import split_queries, strip_end
-from haloforge.judge.tasks.fields import read_bool_field, read_first_field, read_text_field
-from haloforge.judge.tasks.files import Row, parse_structure, shorten
 
 KIND = "sql"
 QUERY_FIELDS = ("reference", "sql", "SQL", "sql_query", "query")

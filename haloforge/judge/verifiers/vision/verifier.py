@@ -17,7 +17,7 @@ from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Solution, Task, VerifyResult
 from haloforge.judge.answers.final_answer import find_final_answer, remove_markup
 from haloforge.judge.answers.turns import remove_thoughts
-from haloforge.judge.tasks.options import complete_answers
+from haloforge.judge.importers.guesses.options import complete_answers
 from haloforge.judge.verifiers.base import Verifier, format_reasons, make_printable
 from haloforge.judge.verifiers.vision import reading
 from haloforge.judge.verifiers.vision.arithmetic import Step, find_steps

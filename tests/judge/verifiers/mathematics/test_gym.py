@@ -7,7 +7,7 @@ import json
 import pytest
 
 from haloforge.core.errors import MissingTool
-from haloforge.judge.tasks.gym_rows import SCORED_KINDS
+from haloforge.judge.importers.guesses.gym_rows import SCORED_KINDS
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt
 from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.mathematics import gym

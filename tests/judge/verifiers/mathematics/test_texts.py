@@ -7,7 +7,7 @@ import random
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.tasks.final_answers import MAX_ANSWER_CHARACTERS
+from haloforge.judge.importers.guesses.final_answers import MAX_ANSWER_CHARACTERS
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_task
 from haloforge.judge.verifiers import get_verifier
 from haloforge.rewards import compute_score

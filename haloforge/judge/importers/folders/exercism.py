@@ -1,0 +1,159 @@
+"""Reads Exercism's exercise folders (exercises/practice/NAME) as rows."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+from haloforge.core.errors import BadInput
+from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.importers.folders.folder_files import read_source, refuse_gaps, walk_folders
+from haloforge.judge.languages.gnu.includes import is_header, is_source
+from haloforge.judge.languages.gnu.own_headers import join_header_and_source
+
+EXERCISE_CONFIG = Path(".meta", "config.json")
+_EXCLUDED_FOLDERS = (".meta", ".docs", ".approaches", ".articles", "target")
+_TRACK_FLAGS = {
+    "c": "-std=c99 -Wall -Wextra -pedantic -Werror -Wmissing-declarations",
+    "cpp": "-std=c++17 -Wall -Wextra -Wpedantic -Werror",
+}
+"""The flags in the tracks' own makefile and CMakeLists.txt, which are not run."""
+_TEST_FLAGS = {"c": "-DUNITY_SUPPORT_64 -DUNITY_INCLUDE_DOUBLE", "cpp": "-pthread"}
+"""What the tests of some exercises need besides."""
+
+
+def find_exercises(folder: Path) -> list[Path]:
+    """List the exercises in and below the folder. A track's `concepts` have the same config, but are only texts."""
+    with_config = [inner for inner, _ in walk_folders(folder) if os.path.isfile(inner / EXERCISE_CONFIG)]
+    return sorted(exercise for exercise in with_config if exercise.parent.name != "concepts")
+
+
+def read_exercise(folder: Path) -> dict[str, Any]:
+    """Read an exercise as a row: its instructions and stub as the prompt, with all files except the solution.
+
+    Raises:
+        BadInput: the folder is no exercise, is in another language, or asks for several source files.
+    """
+    try:
+        listed = json.loads((folder / EXERCISE_CONFIG).read_text(encoding="utf-8-sig"))["files"]
+        solution_files = list(listed["solution"])
+        test_files = list(listed["test"])
+        example_files = list(listed.get("example") or listed.get("exemplar") or ())
+    except (OSError, ValueError, KeyError, TypeError) as e:
+        raise BadInput(
+            f"{folder} is not an exercise folder: {EXERCISE_CONFIG} has no files.solution and files.test ({e!r})"
+        ) from e
+
+    code_files = [name for name in solution_files if _find_language(name)]
+    sources = [name for name in code_files if not is_header(name)] or code_files
+    language = _find_language(sources[0]) if sources else None
+    if language not in ("c", "cpp", "go", "rust", "python"):
+        raise BadInput(
+            f"{folder} asks for {', '.join(solution_files)}; only exercises in Go, Rust and Python, and in C and C++, "
+            "are supported"
+        )
+    if len(sources) != 1:
+        raise BadInput(f"{folder} asks for {len(sources)} files ({', '.join(sources)}), but an answer is one file")
+
+    # An answer could include an example solution that lies outside .meta.
+    files = {name: text for name, text in _read_files(folder).items() if name not in example_files}
+    missing = [name for name in test_files if name not in files]
+    if missing or not test_files:
+        raise BadInput(f"{folder}: the test files {', '.join(missing)} are missing")
+
+    documents = [folder / ".docs" / name for name in ("introduction.md", "instructions.md", "instructions.append.md")]
+    prompt = "\n\n".join(path.read_text(encoding="utf-8").strip() for path in documents if path.is_file())
+    if language in _TRACK_FLAGS:
+        language = _find_language(test_files[0]) or language  # a header's suffix does not tell C from C++
+        flags = _choose_flags(files, language)
+        prompt += _ask_for_files({name: files.get(name, "") for name in code_files}, language, flags)
+        checks = _read_c_checks(files, test_files, sources[0])
+        checks["cflags"] = f"{flags} {_TEST_FLAGS[language]}"
+        checks["reference"] = _read_c_example([folder / name for name in example_files], sources[0])
+    else:
+        stub = files.pop(sources[0], "")
+        if stub.strip():
+            prompt += f"\n\nWrite the whole of `{sources[0]}`, which begins as:\n\n```{language}\n{stub.rstrip()}\n```"
+        checks = {"tests_kind": "files", "files": files, "cmd": _command(language, test_files, files)}
+
+    name = folder.name or folder.resolve().name
+    return {
+        "id": f"exercism-{language}/{name}",
+        "prompt": prompt + "\n",
+        "language": language,
+        "code_path": sources[0],
+        **checks,
+    }
+
+
+def _find_language(name: str) -> str | None:
+    return parse_language(PurePosixPath(name).suffix.lstrip("."))
+
+
+def _read_files(folder: Path) -> dict[str, str]:
+    excluded = {folder / name for name in _EXCLUDED_FOLDERS}
+    paths = sorted(path for _, inner in walk_folders(folder, skip=excluded.__contains__) for path in inner)
+    refuse_gaps(paths)
+
+    files = {}
+    for path in filter(Path.is_file, paths):
+        with suppress(UnicodeDecodeError):  # bytecode, or a built test
+            files[path.relative_to(folder).as_posix()] = path.read_text(encoding="utf-8")
+    return files
+
+
+def _choose_flags(files: dict[str, str], language: str) -> str:
+    """Return the track's flags, without the warnings that this exercise's build script switches off."""
+    script = files.get("CMakeLists.txt") or files.get("makefile") or ""
+    return " ".join([_TRACK_FLAGS[language], *dict.fromkeys(re.findall(r"-Wno-[\w=-]+", script))])
+
+
+def _ask_for_files(stubs: dict[str, str], language: str, flags: str) -> str:
+    """Return the end of a C or C++ prompt: the files to write, the header first."""
+    names = sorted(stubs, key=is_source)
+    text = f"\n\nWrite the whole of {' and '.join(f'`{name}`' for name in names)}, each in a code block of its own. "
+    text += f"They are compiled with `{flags}`."
+    for name in names:
+        if stubs[name].strip():
+            text += f"\n\n`{name}` begins as:\n\n```{language}\n{stubs[name].rstrip()}\n```"
+    return text
+
+
+def _read_c_checks(files: dict[str, str], test_files: list[str], source: str) -> dict[str, Any]:
+    """Return the fields with a C or C++ exercise's tests, the headers that they include, and their framework."""
+    included = {
+        name: text
+        for name, text in files.items()
+        if (is_header(name) or is_source(name)) and name not in (source, *test_files)
+    }
+    return {
+        "tests_kind": "append_main",
+        "tests": "\n".join(files[name] for name in test_files),
+        "files": included,
+    }
+
+
+def _read_c_example(examples: list[Path], source_name: str) -> str | None:
+    """Return the exercise's example solution as one text, or None if it has none."""
+    header = "".join(read_source(file) for file in examples if is_header(file.name) and file.is_file())
+    source = "".join(read_source(file) for file in examples if is_source(file.name) and file.is_file())
+    if header and source:
+        return join_header_and_source(header, source, f"{PurePosixPath(source_name).stem}.h")
+    return header or source or None
+
+
+def _command(language: str, test_files: list[str], project_files: dict[str, str]) -> str:
+    """Return the shell command that runs an exercise's tests."""
+    if language == "go":
+        return "go test ./..."
+    if language == "rust":  # all but the first test of an exercise are marked #[ignore]
+        return "cargo test --offline -- --include-ignored"
+    if any("pytest" in project_files[name] for name in test_files):
+        return "python -m pytest " + " ".join(test_files)
+    return "python -m unittest " + " ".join(
+        PurePosixPath(name).with_suffix("").as_posix().replace("/", ".") for name in test_files
+    )

@@ -1,0 +1,284 @@
+"""Translates rows of public datasets into haloforge's own fields (docs/reference/datasets.md).
+
+Each code dataset has a profile. Rows that no verifier could check are refused with the reason: problems that use files
+instead of stdin, interactive problems, and tests in modules that are not available.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from pkgutil import resolve_name
+from typing import Any
+
+from haloforge.core.errors import BadInput
+from haloforge.core.records import Origin
+from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.importers.guesses.checks import says_no_tests
+from haloforge.judge.importers.guesses.fields import read_bool_field
+from haloforge.judge.importers.guesses.messages import is_conversation
+from haloforge.judge.importers.shapes import cases, functions, image_questions, image_sets
+from haloforge.judge.importers.shapes.common import add_starter, drop_fields, has_fields, parse_limits, read_text_field
+from haloforge.judge.importers.shapes.packed import unpack_json
+from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.judge.profiles import PROFILES, Profile, get_profile
+
+_log = logging.getLogger(__name__)
+
+OWN_KEY = "own_fields"
+"""Set this key to true in a row that resembles a public dataset's, but must not be read as one."""
+_SOLUTION_LANGUAGES = {3: "python", 2: "cpp", "PYTHON3": "python", "CPP": "cpp"}
+"""CodeContests' codes for the solution languages that can be judged."""
+
+
+@dataclass(frozen=True, slots=True)
+class RowFormat:
+    name: str
+    matches: Callable[[Row], bool]
+    translate: Callable[[Row], Row]
+    """Returns the new and changed fields of a row. A value of None removes the field."""
+
+    def is_measured(self, row: Row) -> bool:
+        """Whether the row is one of the benchmark's evaluation tasks, and does not merely share their format."""
+        return self.name in _IS_BENCHMARK_TASK and _IS_BENCHMARK_TASK[self.name](row)
+
+
+def find_set_format(row: Row) -> RowFormat | None:
+    """Return the format of the public dataset that the row matches, unless the row opts out with OWN_KEY."""
+    if read_bool_field(row, OWN_KEY):
+        return None
+    return next((shape for shape in ROW_FORMATS if shape.matches(row)), None)
+
+
+def find_origin(row: Row, shape: RowFormat | None) -> Origin:
+    """Return the row's Origin, which is empty if the row belongs to no public dataset."""
+    if shape is None:
+        return Origin()
+    starter = functions.find_mbpp_head(row) if shape.name == "MBPP" else ""
+    return Origin(shape.name, shape.is_measured(row), "", starter, *find_solution(get_profile(shape.name), row))
+
+
+def report_sets(path: Path, names: Counter[str]) -> None:
+    """Log which datasets a file's rows were read as. `names` counts the rows of each; "" stands for none."""
+    for name in filter(None, names):
+        profile = get_profile(name)
+        if profile.name and not (profile.tests or profile.reader):
+            continue  # its rows have haloforge's own fields
+        tests = ", ".join(path for path in profile.tests if "." in path)  # nested fields, easily overlooked
+        _log.info(
+            '%s: %d of %d rows are read as %s%s; "%s": true in a row prevents that',
+            path,
+            names[name],
+            names.total(),
+            name,
+            f" (tests in {tests})" if tests else "",
+            OWN_KEY,
+        )
+
+
+def translate_row(row: Row, shape: RowFormat | None) -> Row:
+    """Translate a row of this format, or of none, into haloforge's own fields.
+
+    Raises:
+        BadInput: the row matches a known dataset, but is malformed or cannot be checked.
+    """
+    if shape is None:
+        shape = next((form for form in _TEST_FORMATS if form.matches(row)), None)
+    if shape:
+        try:
+            row = {**row, **shape.translate(row)}
+        except (KeyError, TypeError, AttributeError, IndexError, ValueError) as e:
+            reason = f"{e} is missing" if isinstance(e, KeyError) else f"one of {', '.join(row)} has another form ({e})"
+            raise BadInput(f"the row looks like {shape.name}, but cannot be read as such: {reason}") from e
+        row = {key: value for key, value in row.items() if value is not None}
+    return _add_question(image_questions.read_question(_parse_structures(row)))
+
+
+_STRUCTURED_FIELDS = ("tests", "test_cases", "files", "checker", "messages", "prompt")
+
+
+def _parse_structures(row: Row) -> Row:
+    """Parse the lists and objects that the row holds as strings, as CSV files do."""
+    parsed = {name: parse_structure(row[name]) for name in _STRUCTURED_FIELDS if isinstance(row.get(name), str)}
+    if not is_conversation(parsed.get("prompt")):
+        parsed.pop("prompt", None)
+    return {**row, **parsed}
+
+
+_QUESTION_FIELDS = ("messages", "question", "problem", "Problem", "instruction", "description")
+"""The fields in which other datasets hold the prompt."""
+
+
+def _add_question(row: Row) -> Row:
+    """Return `row` with its question under `prompt`."""
+    if row.get("prompt") or row.get("text"):
+        return row
+    name = next((name for name in _QUESTION_FIELDS if row.get(name)), None)
+    if name is None:
+        return row
+    other_fields = {key: value for key, value in row.items() if key != name}
+    return other_fields | {"prompt": row[name]}
+
+
+def _has_foreign_tests(row: Row) -> bool:
+    """Whether `tests` or `test_cases` is in another dataset's form: {inputs, outputs}, or cases with a type."""
+    if says_no_tests(row):
+        return False
+    tests = parse_structure(row.get("tests") or row.get("test_cases"))
+    if isinstance(tests, list):
+        return any(_has_any_key(case, "testtype", "type", "fn_name") for case in tests)
+    return _has_any_key(tests, "inputs", "input", "stdin")
+
+
+def _has_any_key(value: Any, *keys: str) -> bool:
+    return isinstance(value, Mapping) and any(key in value for key in keys)
+
+
+def _has_cases_as_columns(row: Row) -> bool:
+    return row.get("tests") is None and cases.has_cases(row)
+
+
+def _read_foreign_tests(row: Row) -> Row:
+    tests = row.get("tests") or row.get("test_cases")
+    return drop_fields("test_cases") | cases.parse_checks(tests, "tests", starter=str(row.get("prompt") or ""))
+
+
+def _has_benchmark_id(row: Row) -> bool:
+    """Whether the row's id is a benchmark's, such as "HumanEval/3", "Mbpp/7", or "CPP/0" as in HumanEval-X."""
+    name = str(row.get("task_id", row.get("name")))
+    match = re.match(r"([A-Za-z]+)[/_]\d", name)
+    if not match:
+        return False
+    prefix = match[1]
+    is_language = prefix[0].isupper() and bool(parse_language(prefix))
+    return is_language or prefix in ("HumanEval", "Mbpp", "mbpp", "BigCodeBench")
+
+
+def read_path(row: Row, path: str) -> Any:
+    """Return the value at "name" or "name.inner", or None. The outer field may be a JSON string."""
+    name, _, inner = path.partition(".")
+    if not inner:
+        return row.get(name)
+    value = parse_structure(row.get(name))
+    return value.get(inner) if isinstance(value, Mapping) else None
+
+
+def is_of_set(profile: Profile, row: Row) -> bool:
+    """Whether the row has all fields of one of the profile's `marks`, and matches all its `where` patterns."""
+    for mark in profile.marks:
+        if all(read_path(row, path) is not None for path in mark.split()):
+            return all(re.fullmatch(pattern, str(row.get(name))) for name, pattern in profile.where.items())
+    return False
+
+
+def translate_set_row(profile: Profile, row: Row) -> Row:
+    """Return the new and changed fields of a dataset's row; None removes a field.
+
+    The row's own settings take priority over the profile's.
+    """
+    for name, reason in profile.refused.items():
+        if row.get(name):
+            raise BadInput(f"{name} is set: {reason}; only a fixed stdin and stdout are supported")
+
+    consumed_fields = (*profile.question, *profile.tests, profile.solutions, profile.reference, *profile.unused)
+    dropped_columns = [path.partition(".")[0] for path in consumed_fields if path and path != "code"]
+    changes = drop_fields(*dropped_columns)
+
+    ids = [row[name] for name in ("id", *profile.id) if row.get(name) is not None]
+    question = next(filter(None, (read_path(row, path) for path in profile.question)), None)
+    changes |= {
+        "prompt": question,
+        "graded_as": row.get("graded_as") or profile.name,
+        "id": ids[0] if ids else None,
+        "language": row.get("language") or profile.language,
+        "reference": row.get(profile.reference) or row.get("reference"),
+    }
+
+    if profile.tests:
+        starter = read_text_field(row, "starter_code")
+        changes |= _read_tests(profile, row, starter or str(question)) | drop_fields("starter_code")
+        if not profile.time_limit_s:  # a profile's own limit replaces the row's
+            changes |= parse_limits(row)
+        changes["prompt"] = add_starter(question, starter) if isinstance(question, str) else question
+    if profile.time_limit_s and "time_limit_s" not in row:
+        changes["time_limit_s"] = profile.time_limit_s
+    if profile.reader:
+        changes |= resolve_name(f"{__name__}.{profile.reader}")({**row, "prompt": question})
+    return changes
+
+
+def _read_tests(profile: Profile, row: Row, starter: str) -> Row:
+    values = {path: read_path(row, path) for path in profile.tests}
+    groups = {path: value for path, value in values.items() if value}
+    if len(profile.tests) > 1:
+        all_cases = []
+        for path, value in groups.items():
+            all_cases += cases.list_cases(unpack_json(value, path), path)
+        groups = {"tests": all_cases}
+
+    name, tests = next(iter(groups.items()), ("tests", []))
+    test_fields = cases.parse_checks(tests, name, starter, read_path(row, "metadata.func_name"), profile.calls)
+    if profile.removes_cr and test_fields.get("tests_kind") == "stdio":
+        test_fields["tests"] = [_remove_carriage_returns(case) for case in test_fields["tests"]]
+    return test_fields
+
+
+def _remove_carriage_returns(case: Row) -> Row:
+    return {key: re.sub(r"\r$", "", case[key], flags=re.M) for key in ("input", "output")}
+
+
+def find_solution(profile: Profile, row: Row) -> tuple[str, str | None]:
+    """Return the row's first solution that can be judged, and its language if the row names it; else ("", None)."""
+    value = parse_structure(row.get(profile.solutions))
+    is_table = isinstance(value, Mapping) and all(isinstance(value.get(key), list) for key in ("language", "solution"))
+    if is_table:
+        columns = zip(value["language"], value["solution"], strict=False)
+        value = [{"language": declared, "solution": code} for declared, code in columns]
+    solutions = value if isinstance(value, list) else [value]
+
+    row_language = parse_language(str(row.get("language")))
+    for solution in solutions:
+        code = solution
+        language = None
+        if isinstance(solution, Mapping):
+            code = solution.get("solution")
+            declared = solution.get("language")
+            language = _SOLUTION_LANGUAGES.get(declared) if isinstance(declared, int | str) else None
+            if language is None or row_language not in (None, language):
+                continue
+        if isinstance(code, str) and code.strip():
+            return code.replace("\r\n", "\n"), language
+    return "", None
+
+
+_IS_BENCHMARK_TASK = {
+    "LiveCodeBench": has_fields("contest_date", "platform"),
+    "MBXP": functions.is_measured_in_mbxp,
+    "MBPP": functions.is_measured_in_mbpp,
+    **dict.fromkeys(("EvalPlus", "HumanEval", "HumanEval-X", "BigCodeBench", "MultiPL-E"), _has_benchmark_id),
+}
+"""For each benchmark, the test that tells its evaluation tasks from rows that only share their format."""
+
+ROW_FORMATS = (
+    *(
+        RowFormat(name, partial(is_of_set, profile), partial(translate_set_row, profile))
+        for name, profile in PROFILES.items()
+    ),
+    RowFormat("TextVQA", has_fields("image_classes", "question", "answers"), image_sets.read_with(image_sets.text_vqa)),
+    RowFormat("DocVQA", has_fields("questionId", "docId", "answers"), image_sets.read_with(image_sets.doc_vqa)),
+    RowFormat("ChartQA", has_fields("human_or_machine", "query"), image_sets.read_with(image_sets.chart_qa)),
+    RowFormat("MathVista", has_fields("pid", "answer_type", "question"), image_sets.read_with(image_sets.math_vista)),
+)
+"""The known sets, in the order in which they are tried."""
+
+_TEST_FORMATS = (
+    RowFormat("verl", has_fields("reward_model"), cases.read_reward_model),
+    RowFormat("a test case", _has_cases_as_columns, cases.cases_in_the_row),
+    RowFormat("inputs and outputs", _has_foreign_tests, _read_foreign_tests),
+)
+"""Test formats that belong to no particular dataset."""

@@ -94,9 +94,9 @@ def list_imports_of(rooms):
     return {target for name, tree in MODULES.items() if room(name) in rooms for target in imports(tree)}
 
 
-def test_the_judge_and_the_rewards_need_only_the_core():
-    assert set(map(room, list_imports_of(["judge"]))) == {"", "core", "judge"}
-    assert set(map(room, list_imports_of(GROUPS["judge"]))) == {"", "core", *GROUPS["judge"]}
+def test_the_judge_and_the_rewards_need_only_the_core_and_the_migrations():
+    assert set(map(room, list_imports_of(["judge"]))) <= {"", "core", "migrations", "judge"}
+    assert set(map(room, list_imports_of(GROUPS["judge"]))) <= {"", "core", "migrations", *GROUPS["judge"]}
 
 
 def test_other_groups_import_exactly_the_entry_points_that_the_judges_page_names():

@@ -7,7 +7,7 @@ import ast
 from tests.support.paths import ROOT
 
 GROUPS = {
-    "base": ("core", "config", "processes", "progress", "stats"),
+    "base": ("core", "migrations", "config", "processes", "progress", "stats"),
     "judge": ("judge", "rewards"),
     "models": ("model", "hardware", "engine", "trainer"),
     "data": ("data", "demo"),

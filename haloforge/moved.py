@@ -21,7 +21,6 @@ MOVED = {
     "judge.differences": "core.differences",
     "judge.errors": "core.errors",
     "judge.files": "core.files",
-    "judge.long_numbers": "core.long_numbers",
     "judge.paths": "core.paths",
     "judge.records": "core.records",
     "judge.tasks.sft_rows": "trainer.sft_rows",

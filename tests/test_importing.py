@@ -1,4 +1,4 @@
-"""haloforge inside of another program: importing it changes nothing there, and numbers of many digits go through."""
+"""haloforge inside of another program: importing it changes nothing there but the limit on digits."""
 
 from __future__ import annotations
 
@@ -10,12 +10,9 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 import haloforge
-from haloforge.core import long_numbers
-from haloforge.judge.answers.lexing import explain_syntax_error
+from haloforge.judge.answers.lexing import explain_syntax_error, parse_module
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.judge.verifiers import get_verifier
 from tests.support.layers import HEAVY
@@ -31,7 +28,7 @@ def state():
     return {
         "environment": dict(os.environ), "folder": os.getcwd(), "umask": umask,
         "locale": locale.setlocale(locale.LC_ALL),
-        "digits of numbers": sys.get_int_max_str_digits(), "recursion": sys.getrecursionlimit(),
+        "recursion": sys.getrecursionlimit(),
         "warnings": [*warnings.filters], "logging": (root.level, [*root.handlers], logging.root.manager.disable),
         "signals": {number: signal.getsignal(number) for number in signal.valid_signals()},
         "start method": multiprocessing.get_start_method(allow_none=True), "threads": threading.active_count(),
@@ -62,21 +59,17 @@ print(imported > 150)
 """
 
 
-def test_importing_any_module_changes_nothing_in_the_process():
+def test_importing_any_module_changes_nothing_else_in_the_process():
     code = f"HEAVY = {sorted(HEAVY)}\nPATH = {[*haloforge.__path__]}\n{IMPORTING}"
     plain = {name: os.environ[name] for name in ("PATH", "HOME")}
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False, env=plain)
     assert done.stdout == "True\n", done.stdout + done.stderr
 
 
-@pytest.fixture(params=[640, 4300])
-def limit(request):
-    """Python's limit as the program has set it that uses haloforge."""
-    before = sys.get_int_max_str_digits()
-    sys.set_int_max_str_digits(request.param)
-    yield request.param
-    assert sys.get_int_max_str_digits() == request.param
-    sys.set_int_max_str_digits(before)
+@pytest.mark.parametrize(("before", "after"), [(640, 100_000), (4300, 100_000), (200_000, 200_000), (0, 0)])
+def test_the_limit_on_digits_is_raised_and_never_lowered(before, after):
+    code = "import sys, haloforge.core; print(sys.get_int_max_str_digits())"
+    assert int(subprocess.check_output([sys.executable, "-X", f"int_max_str_digits={before}", "-c", code])) == after
 
 
 def repeated(digit: int, count: int) -> int:
@@ -84,39 +77,14 @@ def repeated(digit: int, count: int) -> int:
     return digit * (10**count - 1) // 9
 
 
-@given(st.integers(1, 9), st.integers(1, 6000), st.integers(0, 3000))
-def test_numbers_of_any_length_are_read_and_written_exactly(digit, count, zeros):
-    text, number = str(digit) * count + "0" * zeros, repeated(digit, count) * 10**zeros
-    assert long_numbers.read_number(f"-{text}") == -number
-    assert long_numbers.from_json(f'{{"a": [{text}, 1.5]}}') == {"a": [number, 1.5]}
-    assert long_numbers.to_json({"a": [-number, "x"], "b": 1}) == f'{{"a": [-{text}, "x"], "b": 1}}'
-    assert long_numbers.write_literal([(number,)]) == f"[({text},)]"
-    assert long_numbers.read_literal(f"{{'a': (-{text}, '{text}')}}") == {"a": (-number, text)}
-
-
-def test_python_code_with_long_numbers_is_parsed_as_it_stands(limit):
-    long = "7" * 5000
-    code = f'a = {long}; b = 1\nc = \'{long}\', {long}.0, 0x{long}  # {long}\nd = """\'{long}""", {long[:-1]}_8\n'
-    tree = long_numbers.parse_module(code)
-    assert ast.get_source_segment(code, tree.body[1]) == "b = 1"
-    assert f"a = {long}" in ast.unparse(tree)
-    found: dict[str, object] = {}
-    exec(long_numbers.compile_python(tree, "code"), found)
-    assert found["a"] == repeated(7, 5000)
-    assert found["c"] == (long, float("inf"), int(long, 16))
-    assert found["d"] == (f"'{long}", repeated(7, 5000) + 1)
-
-
 def test_a_number_beyond_the_limit_of_haloforge_is_refused_in_words():
     assert explain_syntax_error(f"a = 1\nb = {'7' * 100_000}") == ""
     assert explain_syntax_error(f"a = 1\nb = {'7' * 100_001}") == (
         "line 2: a number has more than 100,000 digits; write it in hexadecimal"
     )
-    with pytest.raises(ValueError, match="more than 100,000 digits"):
-        repr(long_numbers.LongNumber(16**100_000))
 
 
-def test_tasks_with_long_numbers_are_judged_in_threads_of_a_program_with_a_limit_of_its_own(limit, tmp_path):
+def test_tasks_with_long_numbers_are_judged_in_threads(tmp_path):
     long = "7" * 5000
     calls = {"fn_name": "same", "inputs": [[0]], "outputs": [0]}
     rows = [
@@ -146,8 +114,8 @@ def test_code_is_parsed_although_python_confuses_two_threads_at_it(monkeypatch):
             raise fault
         return parse(code)
 
-    monkeypatch.setattr(long_numbers.ast, "parse", flaky)
-    assert ast.unparse(long_numbers.parse_module("x = 1")) == "x = 1"
+    monkeypatch.setattr(ast, "parse", flaky)
+    assert ast.unparse(parse_module("x = 1")) == "x = 1"
 
 
 def test_a_star_import_gives_the_public_names_and_only_verifiers_sees_its_taskset(monkeypatch):

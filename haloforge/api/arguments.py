@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import inspect
+import json
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -22,7 +23,6 @@ from haloforge import config as schema
 from haloforge.config import ConfigLayer, RaftConfig, ResolvedConfig, SftConfig
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import format_json_line, stop_on_write_error, write_text
-from haloforge.core.long_numbers import to_json
 from haloforge.judge.importers.guesses.plain import convert_types, drop_table_nulls
 from haloforge.judge.importers.sources.sources import name_source
 from haloforge.judge.languages.sql.engines import refuse_address
@@ -202,7 +202,7 @@ def _write_tasks(tasks: Any, output: Path, keeps_nulls: bool) -> Path:
         files = {name: _locate_files(row[name], output) for name in PATH_FIELDS if name in row}
         try:
             # Not `format_json_line`: a stored run knows this file by a digest of its text.
-            lines.append(to_json(row | files, ensure_ascii=False) + "\n")
+            lines.append(json.dumps(row | files, ensure_ascii=False) + "\n")
         except (TypeError, ValueError) as e:
             raise BadInput(f"task {number} cannot be stored as JSON: {e}") from e
     text = "".join(lines)

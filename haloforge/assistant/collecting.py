@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import json
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,7 +12,6 @@ from pathlib import Path
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import format_json_line, write_text
-from haloforge.core.long_numbers import from_json
 from haloforge.core.records import PASSED, Task, VerifyResult
 from haloforge.judge.tasks.prompts import compute_content_digest, format_prompt_row
 
@@ -57,7 +57,7 @@ def _read_lines(file: Path) -> list[tuple[object, str]]:
         raise BadInput(f"{file} has more than {MAX_FILE_BYTES >> 20} MiB; name a new file with --collect")
     try:
         lines = file.read_text(encoding="utf-8-sig").split("\n")
-        return [(from_json(line).get("id"), f"{line}\n") for line in lines if line.strip()]
+        return [(json.loads(line).get("id"), f"{line}\n") for line in lines if line.strip()]
     except (OSError, ValueError, AttributeError) as e:
         raise BadInput(f"cannot read {file} as UTF-8 with a JSON object a line; name another with --collect") from e
 

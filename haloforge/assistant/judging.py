@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -10,7 +11,6 @@ from haloforge.assistant.bounds import find_text_file, require_size
 from haloforge.assistant.collecting import collect_task
 from haloforge.assistant.workers import Reply
 from haloforge.core.errors import BadInput
-from haloforge.core.long_numbers import to_json
 from haloforge.core.records import PASSED, Answer, Task
 from haloforge.core.texts import read_text
 from haloforge.data.audit import audit
@@ -54,7 +54,7 @@ class Submission:
         language = parse_language(self.language or Path(self.code_file).suffix.removeprefix("."))
         if self.language and language is None:
             raise BadInput(f"language is {self.language!r}; expected one of {', '.join(LANGUAGES)}")
-        require_size("tests", len(to_json(self.tests)))
+        require_size("tests", len(json.dumps(self.tests)))
         row = read_tests(str(find_text_file(self.tests_file)), language) if self.tests_file else {"tests": self.tests}
         return {"language": language, **row}
 

@@ -5,6 +5,7 @@ A server gets its own messages back. Some refuse a call without the thought or s
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -12,7 +13,6 @@ from dataclasses import replace
 from typing import Any
 
 from haloforge.benchmark.asking import Asker
-from haloforge.core.long_numbers import from_json
 from haloforge.core.records import SampleRequest, ToolCall, Turn
 from haloforge.judge.importers.guesses.messages import add_thought, format_messages, make_call_id
 from haloforge.judge.tools.runner import Tools
@@ -102,6 +102,6 @@ def _repair_call(written: Any, call: ToolCall, spare_id: str) -> dict[str, Any]:
 
     with suppress(LookupError, TypeError, ValueError, RecursionError):
         function = repaired["function"]
-        if function["name"] == call.name and isinstance(from_json(function["arguments"]), dict):
+        if function["name"] == call.name and isinstance(json.loads(function["arguments"]), dict):
             return repaired
     return repaired | {"function": {"name": call.name, "arguments": call.arguments}}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -11,7 +12,6 @@ from typing import Any
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
-from haloforge.core.long_numbers import to_json
 from haloforge.core.records import Task
 from haloforge.core.texts import detect_encoding
 from haloforge.judge.answers.detect import parse_language
@@ -84,7 +84,7 @@ class VerifyJob:
         return replace(judging, tasks=digest_values(*sorted(digest_values(*row) for row in rows)))
 
     def _digest_task(self, task: Task) -> str:
-        columns = to_json(task.metadata, default=repr) if self.has_users_verifier else ""
+        columns = json.dumps(task.metadata, default=repr) if self.has_users_verifier else ""
         return digest_values(serialise_deciding_fields(task).decode(), columns)
 
 

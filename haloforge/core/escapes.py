@@ -9,8 +9,6 @@ import json
 import re
 from typing import Any
 
-from haloforge.core.long_numbers import to_json
-
 CONTROL_CHARACTER = re.compile(
     "[\x00-\x08\x0b-\x1f\x7f-\x9f"  # C0 without tab and line feed, DEL and C1: terminals obey them
     "\u2028\u2029"  # line and paragraph separator, at which some programs split lines
@@ -40,5 +38,5 @@ def quote_text(text: object) -> str:
 
 def format_json(value: Any, **options: Any) -> str:
     """Format JSON for people to read and search. It parses to the same value. The options are those of `json.dumps`."""
-    text = to_json(value, ensure_ascii=False, **options)
+    text = json.dumps(value, ensure_ascii=False, **options)
     return CONTROL_CHARACTER.sub(lambda match: json.dumps(match[0]).strip('"'), text)

@@ -11,6 +11,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import itertools
+import json
 import os
 import shutil
 import socket
@@ -21,7 +22,6 @@ from typing import IO, Any
 
 from haloforge.core.errors import BadInput, HaloforgeError, RunStopped, find_first_error
 from haloforge.core.escapes import format_json
-from haloforge.core.long_numbers import from_json
 
 
 @contextmanager
@@ -227,7 +227,7 @@ class RowFile:
     def _with_lengths(self) -> Iterator[tuple[dict[str, Any], int]]:
         for line in read_whole_lines(self.path):
             try:
-                row = from_json(line)
+                row = json.loads(line)
             except ValueError:
                 return
             yield row, len(line)

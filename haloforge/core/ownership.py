@@ -17,7 +17,6 @@ from typing import Any
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.long_numbers import from_json
 
 MAX_NAMED_PATHS = 5
 MARKED_BYTES = 2**18
@@ -83,7 +82,7 @@ def has_only_rows(file: Path, is_ours: Callable[[dict[str, Any]], bool]) -> bool
     with file.open("rb") as lines:
         for line in lines:
             try:
-                row = from_json(line)
+                row = json.loads(line)
             except ValueError:
                 return not line.endswith(b"\n") and line.startswith((b'{"', b"\0"))
             if not isinstance(row, dict) or not is_ours(row):

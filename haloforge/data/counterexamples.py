@@ -9,7 +9,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
-from haloforge.core.long_numbers import write_literal
 from haloforge.core.records import Task
 from haloforge.data.mutants import Mutant
 from haloforge.judge.answers.lexing import parse_python
@@ -56,7 +55,7 @@ class CounterexampleFinder:
         return self._inputs[len(mutant_outputs)] if len(mutant_outputs) < len(self._inputs) else None
 
     def _compare_functions(self, mutant: Mutant) -> str | None:
-        calls = write_literal(vary_calls(self.task.tests, self.name))
+        calls = repr(vary_calls(self.task.tests, self.name))
         script = _COMPARE_SCRIPT.format(reference=self.reference, changed=mutant.code, name=self.name, calls=calls)
         outputs = self.runner.outputs(script, "python", [""], RUN_CPU_S)
         if not outputs:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 import hashlib
+import json
 from collections.abc import Iterable
 from itertools import islice
 from pathlib import Path
@@ -11,7 +12,6 @@ from pathlib import Path
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import write_text
-from haloforge.core.long_numbers import to_json
 from haloforge.core.records import Task
 from haloforge.data.prepare import tasks
 from haloforge.data.sets import SETS
@@ -90,7 +90,7 @@ def find_own_file(name: str, limit: int | None = None) -> Path:
 def write_tasks(name: str, chosen: Iterable[Task]) -> Path:
     """Write the tasks under HALOFORGE_HOME and return the file. It is named by its content, so none is overwritten."""
     # Not `format_json_line`: a stored run knows this file by a digest of its text.
-    text = "".join(to_json(format_prompt_row(task), ensure_ascii=False) + "\n" for task in chosen)
+    text = "".join(json.dumps(format_prompt_row(task), ensure_ascii=False) + "\n" for task in chosen)
     digest = hashlib.sha256(text.encode("utf-8", "replace")).hexdigest()[:12]
     file = paths.home() / "sets" / f"{name_source(name)}-{digest}.jsonl"
     if not file.is_file():

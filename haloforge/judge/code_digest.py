@@ -17,8 +17,8 @@ VERIFIER_PARTS = (
     "judge/importers",
     "judge/tasks",
     "judge/profiles.py",
+    "core/__init__.py",
     "core/records.py",
-    "core/long_numbers.py",
     "core/escapes.py",
 )
 """The parts of haloforge that decide a verdict."""

@@ -13,6 +13,7 @@ import asyncio
 import atexit
 import contextlib
 import hashlib
+import json
 import logging
 import os
 import threading
@@ -25,7 +26,6 @@ from typing import Any
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, RunStopped
 from haloforge.core.escapes import quote_text
-from haloforge.core.long_numbers import to_json
 from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.importers.guesses.checks import says_no_tests
@@ -196,7 +196,7 @@ class Judge:
 
         # Parse and check each distinct task only once.
         keys = [
-            hashlib.sha256(to_json(row, default=repr).encode(errors="surrogatepass")).digest() for row in plain_rows
+            hashlib.sha256(json.dumps(row, default=repr).encode(errors="surrogatepass")).digest() for row in plain_rows
         ]
         with self._lock:
             unparsed_rows = {key: row for key, row in zip(keys, plain_rows, strict=True) if key not in self._tasks}

@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 
 from haloforge.config import ModelBlock
 from haloforge.core.errors import BadInput
-from haloforge.core.long_numbers import from_json
 from haloforge.core.records import ToolCall, ToolUse
 from haloforge.model import rendering, vllm_internals
 from haloforge.model.tool_text import has_call_markup, split_thought
@@ -153,5 +152,5 @@ def _format_call(name: str, arguments: str) -> dict[str, Any]:
     """Leave out the parser's id, which is random. Arguments that are no JSON stay a text."""
     function: dict[str, Any] = {"name": name, "arguments": arguments}
     with suppress(ValueError, RecursionError):
-        function["arguments"] = from_json(arguments)
+        function["arguments"] = json.loads(arguments)
     return {"type": "function", "function": function}

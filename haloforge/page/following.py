@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-
-from haloforge.core.long_numbers import from_json
 
 Stamp = tuple[int, int] | None
 
@@ -40,7 +39,7 @@ class FollowedFile:
             file.seek(self._end)
             for line in file:
                 try:
-                    row = from_json(line)
+                    row = json.loads(line)
                 except ValueError:
                     return
                 if not line.endswith(b"\n"):
@@ -52,7 +51,7 @@ class FollowedFile:
     def read_at(self, offset: int) -> dict[str, Any]:
         with self.path.open("rb") as file:
             file.seek(offset)
-            return from_json(file.readline())
+            return json.loads(file.readline())
 
     def is_replaced(self) -> bool:
         """Whether the last row that was read is gone. A longer copy, such as rsync makes, counts as the same file."""

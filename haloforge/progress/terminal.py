@@ -6,6 +6,7 @@ import asyncio
 import codecs
 import contextlib
 import io
+import json
 import logging
 import os
 import signal
@@ -27,7 +28,6 @@ from haloforge.core.errors import (
 )
 from haloforge.core.escapes import escape_control_characters, format_json
 from haloforge.core.files import stop_on_disk_error
-from haloforge.core.long_numbers import to_json
 from haloforge.core.secrecy import hide_secrets
 from haloforge.processes import interrupts
 
@@ -203,7 +203,7 @@ def write_json(value: Any, indent: int | None = None) -> None:
     """Print JSON to standard output. Raises as `write_out`."""
     encoding = getattr(sys.stdout, "encoding", None) or "utf-8"
     # JSON is UTF-8. Under any other encoding only its own escapes keep it valid.
-    format_value = format_json if codecs.lookup(encoding).name == "utf-8" else to_json
+    format_value = format_json if codecs.lookup(encoding).name == "utf-8" else json.dumps
     write_out(format_value(value, indent=indent) + "\n")
 
 

@@ -8,6 +8,7 @@ import re
 import shutil
 import time
 from dataclasses import replace
+from types import SimpleNamespace
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
 
@@ -162,7 +163,8 @@ def test_an_update_reads_only_new_rows_and_waits_for_torn_ones(tmp_path, monkeyp
         run.add_samples(1, range(4, 5))
         file, parsed = run.folder.rows(1, "verified").path, []
         whole = file.read_bytes()
-        monkeypatch.setattr(following, "from_json", lambda line: parsed.append(line) or json.loads(line))
+        counting_json = SimpleNamespace(loads=lambda line: parsed.append(line) or json.loads(line))
+        monkeypatch.setattr(following, "json", counting_json)
         for content, new, lines in ((whole[:-9], 2, 6), (whole[:-1], 0, 1), (whole, 1, 1), (whole, 0, 0)):
             file.write_bytes(content)
             parsed.clear()

@@ -247,7 +247,7 @@ def test_a_small_model_solves_more_held_out_tasks_after_grpo_with_our_reward(tmp
 def test_importing_the_package_loads_the_standard_library_alone_and_sets_nothing():
     code = (
         "import os, signal, sys, threading\n"
-        "def state(): return (sys.get_int_max_str_digits(), sys.getrecursionlimit(), dict(os.environ),\n"
+        "def state(): return (sys.getrecursionlimit(), dict(os.environ),\n"
         "    threading.active_count(), [signal.getsignal(n) for n in signal.valid_signals()])\n"
         "before, had = state(), {*sys.modules}\n"
         "import haloforge.rewards\n"

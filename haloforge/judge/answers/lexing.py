@@ -10,11 +10,12 @@ import ast
 import re
 import warnings
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, lru_cache, wraps
 from typing import TypeVar
 
-from haloforge.core.long_numbers import MAX_NUMBER_DIGITS, in_hexadecimal, parse_module
+from haloforge.core import MAX_NUMBER_DIGITS
 from haloforge.judge.languages import LANGUAGES
 
 SYNTAX = {name: language.syntax for name, language in LANGUAGES.items() if language.syntax}
@@ -29,6 +30,7 @@ MAX_NESTING = 100
 """The deepest nesting of scopes that is examined, because an answer may nest them without limit."""
 _LINE_MARK = "\x01"
 _MAX_CACHED_CHARACTERS = 20_000
+_MAX_PARSE_ATTEMPTS = 5
 _Result = TypeVar("_Result")
 
 
@@ -283,6 +285,14 @@ def _cache_if_short(function: Callable[[str], _Result]) -> Callable[[str], _Resu
     return wraps(function)(lambda code: (cached if len(code) <= _MAX_CACHED_CHARACTERS else function)(code))
 
 
+def parse_module(code: str) -> ast.Module:
+    """Call ast.parse() with retries: Python 3.11 may confuse the recursion depths of threads and fail at random."""
+    for _ in range(_MAX_PARSE_ATTEMPTS - 1):
+        with suppress(SystemError):
+            return ast.parse(code)
+    return ast.parse(code)
+
+
 @_cache_if_short
 def parse_python(code: str) -> ast.Module | None:
     """Return the syntax tree of `code`, or None if it does not parse.
@@ -306,7 +316,7 @@ def explain_syntax_error(code: str) -> str:
     """Return why Python cannot compile the code, or "" if it can."""
     try:
         with warnings.catch_warnings(action="ignore"):
-            compile(in_hexadecimal(code), "answer", "exec", dont_inherit=True)
+            compile(code, "answer", "exec", dont_inherit=True)
     except SyntaxError as e:
         too_long = f"a number has more than {MAX_NUMBER_DIGITS:,} digits; write it in hexadecimal"
         return f"line {e.lineno}: {too_long if 'int_max_str_digits' in e.msg else e.msg}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import json
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -10,7 +11,6 @@ from functools import cached_property
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.long_numbers import to_json
 from haloforge.core.records import TOOL_PROCESSES, TOOL_RESULT_CHARACTERS, TOOL_TIMEOUT_S, Task
 from haloforge.judge.tools import built_in
 from haloforge.judge.tools.schemas import describe_tool
@@ -97,7 +97,7 @@ class UsersTools:
             methods = list_methods(self.make_environment(name)) if self._factories else []
             schemas = [*shared, *map(describe_tool, methods)]
             _check_names([schema["function"]["name"] for schema in schemas])
-            by_environment[name] = tuple(to_json(schema) for schema in schemas)
+            by_environment[name] = tuple(json.dumps(schema) for schema in schemas)
         return by_environment
 
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import inspect
+import json
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import fields, is_dataclass
 from types import NoneType
 from typing import Any, NamedTuple
 
-from haloforge.core.long_numbers import from_json, write_literal
 from haloforge.core.records import ToolCall
 from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.tools.parameters import BadArguments
@@ -48,7 +48,7 @@ def call_tool(
     function: Callable[..., Any], call: ToolCall, convert: Callable[[Mapping[str, Any]], dict[str, Any]] = dict
 ) -> ToolResult:
     """Call the function with the arguments that `convert` makes of the model's."""
-    arguments = from_json(call.arguments)
+    arguments = json.loads(call.arguments)
     try:
         inspect.signature(function).bind(**arguments)
     except TypeError as e:
@@ -67,7 +67,7 @@ def _write_list(members: list[Any]) -> str:
     literals = []
     length = 0
     for member in members:
-        literal = write_literal(_make_literal(member))
+        literal = repr(_make_literal(member))
         length += len(literal)
         if length > MAX_LIST_CHARACTERS:
             break

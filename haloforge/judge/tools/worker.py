@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import math
 import sys
 from collections.abc import Mapping
@@ -10,7 +11,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from haloforge.core.errors import HaloforgeError, RunStopped
-from haloforge.core.long_numbers import read_literal
 from haloforge.core.records import ToolCall
 from haloforge.core.secrecy import hide_secrets
 from haloforge.judge.importers.guesses.plain import convert_types
@@ -91,7 +91,7 @@ class _Worker:
                 value = getattr(self._environment, name)
                 literal = repr(hide_secrets(value) if isinstance(value, str) else _make_plain(value))
                 if not name.startswith("__") and len(literal) <= MAX_ATTRIBUTE_CHARACTERS:
-                    read_literal(literal)
+                    ast.literal_eval(literal)
                     attributes[name] = literal
         return attributes
 

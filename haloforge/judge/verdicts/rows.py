@@ -26,7 +26,6 @@ from haloforge.core.files import (
     read_whole_lines,
     replace_file,
 )
-from haloforge.core.long_numbers import from_json
 from haloforge.core.ownership import choose_backup_path
 from haloforge.core.records import INFRA_ERROR, VerifyResult
 from haloforge.judge.provenance import Changes, Provenance
@@ -140,7 +139,7 @@ class VerdictRows(RowFile):
         has_lost_verdicts = False
         for number, line in enumerate(read_whole_lines(self.path), start=1):
             try:
-                row = from_json(line)
+                row = json.loads(line)
                 is_duplicate = row["id"] in self.done
                 has_lost_verdicts |= row["status"] == INFRA_ERROR
             except (ValueError, KeyError, TypeError):

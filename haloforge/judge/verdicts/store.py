@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
+import json
 import logging
 import os
 import socket
@@ -25,7 +26,6 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core import paths
-from haloforge.core.long_numbers import from_json, to_json
 from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge.verdicts import THIS_NODE, Fingerprints
 from haloforge.judge.verifiers.cache_keys import describe_circumstances, serialise_deciding_fields
@@ -95,13 +95,13 @@ class VerdictStore:
             if self._database is not None:
                 key = self._make_key(self._database, answer, adds=False)
                 row = self._database.execute(f"SELECT verdict FROM verdicts WHERE {_MATCHES_KEY}", key).fetchone()
-                return VerifyResult(**from_json(row[0])) if row else None
+                return VerifyResult(**json.loads(row[0])) if row else None
         return None
 
     def add(self, answer: Answer, result: VerifyResult) -> None:
         """Store a verdict in one transaction. If another process has stored one in the meantime, that one is kept."""
         try:
-            verdict = to_json(dataclasses.asdict(result))
+            verdict = json.dumps(dataclasses.asdict(result))
         except (TypeError, ValueError):
             return  # a custom verifier's metadata is not serialisable
         if answer.task.place and result.metadata.get("environment") not in (None, digest_project_packages(answer.task)):

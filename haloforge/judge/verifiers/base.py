@@ -7,6 +7,7 @@ A failure that is not the answer's fault (a missing compiler, a sandbox that doe
 from __future__ import annotations
 
 import inspect
+import json
 import logging
 import os
 import re
@@ -28,7 +29,6 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, SandboxFault
 from haloforge.core.escapes import CONTROL_CHARACTER, quote_text
 from haloforge.core.former_names import accept_former_names
-from haloforge.core.long_numbers import from_json, to_json, write_literal
 from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
 from haloforge.core.secrecy import hide_secrets
 from haloforge.judge import sandbox
@@ -306,9 +306,9 @@ def make_json_values(metadata: Mapping[str, Any]) -> dict[str, Any]:
     converted = {}
     for key, value in metadata.items():
         try:
-            converted[str(key)] = from_json(to_json(convert_types(value), allow_nan=False))
+            converted[str(key)] = json.loads(json.dumps(convert_types(value), allow_nan=False))
         except (TypeError, ValueError):
-            converted[str(key)] = write_literal(value)
+            converted[str(key)] = repr(value)
     return converted
 
 

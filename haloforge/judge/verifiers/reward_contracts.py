@@ -5,6 +5,7 @@ contract_detection.py tells which trainer that is. The function is passed only t
 
 from __future__ import annotations
 
+import ast
 import asyncio
 import inspect
 import math
@@ -15,7 +16,6 @@ from functools import cache
 from types import SimpleNamespace
 from typing import Any
 
-from haloforge.core.long_numbers import read_literal
 from haloforge.core.records import Answer, Task, TrlCompletion
 from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.importers.guesses.plain import convert_types
@@ -230,12 +230,12 @@ def _list_messages(answer: Answer) -> list[dict[str, Any]]:
     messages = [dict(message) for message in answer.episode.messages]
     for message in messages:
         if "list_literal" in message:
-            message["content"] = read_literal(message.pop("list_literal"))
+            message["content"] = ast.literal_eval(message.pop("list_literal"))
     return messages
 
 
 def _copy_environment(attributes: Mapping[str, str]) -> _EnvironmentCopy:
-    return _EnvironmentCopy(**{name: read_literal(literal) for name, literal in attributes.items()})
+    return _EnvironmentCopy(**{name: ast.literal_eval(literal) for name, literal in attributes.items()})
 
 
 def _read_completion(answer: Answer) -> TrlCompletion:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.long_numbers import to_json
 from haloforge.core.records import ToolCall, Turn
 from haloforge.judge.importers.guesses.tool_use import format_call, parse_calls
 from haloforge.judge.importers.sources.files import shorten
@@ -144,7 +144,7 @@ def _parse_turn(message: Mapping[str, Any], where: str) -> Turn:
     # A tool may return any JSON value.
     is_in_parts = isinstance(content, list) and all(map(_is_text, content))
     if role == "tool" and content is not None and not isinstance(content, str) and not (content and is_in_parts):
-        content = to_json(content, ensure_ascii=False, default=str)
+        content = json.dumps(content, ensure_ascii=False, default=str)
     if isinstance(content, list):
         content, thought_of_parts = _join_parts(content, where)
         thought = thought or thought_of_parts
@@ -198,7 +198,7 @@ def format_server_messages(turns: Iterable[Turn]) -> list[dict[str, Any]]:
     messages = format_messages(add_call_ids(turns))
     for message in messages:
         for call in message.get("tool_calls", ()):
-            call["function"]["arguments"] = to_json(call["function"]["arguments"], ensure_ascii=False)
+            call["function"]["arguments"] = json.dumps(call["function"]["arguments"], ensure_ascii=False)
     return messages
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import datetime
 import decimal
+import json
 from collections.abc import Mapping
 from typing import Any
 
-from haloforge.core.long_numbers import to_json
 from haloforge.judge.answers.turns import choose_final_turn, opens_thought, remove_thoughts
 
 _INPUT_FIELDS = ("input", "inputs", "base_input", "plus_input")
@@ -117,7 +117,7 @@ def format_calls(message: dict[str, Any]) -> str:
     calls = message.get("tool_calls") or []
     if not calls and message.get("function_call"):  # OpenAI's older form
         calls = [message["function_call"]]
-    return "".join(f"\n<tool_call>\n{to_json(call, default=str)}\n</tool_call>" for call in calls)
+    return "".join(f"\n<tool_call>\n{json.dumps(call, default=str)}\n</tool_call>" for call in calls)
 
 
 def _read_content(message: dict[str, Any]) -> str:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.long_numbers import from_json, to_json
 from haloforge.core.records import ToolCall
 from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 
@@ -27,7 +27,7 @@ def parse_schemas(row: Row) -> tuple[str, ...]:
         functions = [entry.get("function", entry) for entry in entries]
         have_names = all(isinstance(function, dict) and isinstance(function.get("name"), str) for function in functions)
         if have_names and any("function" in entry or "parameters" in entry for entry in entries):
-            return tuple(to_json({"type": "function", "function": function}) for function in functions)
+            return tuple(json.dumps({"type": "function", "function": function}) for function in functions)
     return ()
 
 
@@ -45,10 +45,10 @@ def _parse_call(call: Any, where: str) -> ToolCall:
     arguments = parse_structure(function.get("arguments") or function.get("parameters") or {})
     if not isinstance(arguments, dict):
         raise BadInput(f"{where}: the arguments of {function['name']} are {shorten(arguments)}; expected a JSON object")
-    return ToolCall(function["name"], to_json(arguments, ensure_ascii=False, default=str), str(call.get("id") or ""))
+    return ToolCall(function["name"], json.dumps(arguments, ensure_ascii=False, default=str), str(call.get("id") or ""))
 
 
 def format_call(call: ToolCall) -> dict[str, Any]:
     """Return the call as a chat template takes it: with its arguments as a dict."""
-    function = {"name": call.name, "arguments": from_json(call.arguments)}
+    function = {"name": call.name, "arguments": json.loads(call.arguments)}
     return {"type": "function", "function": function} | ({"id": call.id} if call.id else {})

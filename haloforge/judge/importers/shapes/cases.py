@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import math
 import re
 from collections.abc import Mapping
@@ -10,7 +11,6 @@ from dataclasses import replace
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.long_numbers import from_json, read_number, write_literal
 from haloforge.core.records import MATH
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.guesses.final_answers import read_ground_truth
@@ -145,7 +145,7 @@ def format_calls(name: str, inputs: list[Any], outputs: list[Any], starter: str,
     if all(isinstance(arguments, str) for arguments in inputs):
         with contextlib.suppress(ValueError):  # if any string is not JSON, all stay strings
             parsed_inputs = [_parse_json_lines(arguments) for arguments in inputs]
-            outputs = [from_json(expected) if isinstance(expected, str) else expected for expected in outputs]
+            outputs = [json.loads(expected) if isinstance(expected, str) else expected for expected in outputs]
             inputs = parsed_inputs
 
     callee = f"Solution().{name}" if re.search(r"\bclass\s+Solution\b", starter) else name
@@ -160,7 +160,7 @@ def format_calls(name: str, inputs: list[Any], outputs: list[Any], starter: str,
 
 
 def _parse_json_lines(text: str) -> list[Any]:
-    return [from_json(line) for line in text.split("\n") if line.strip()]
+    return [json.loads(line) for line in text.split("\n") if line.strip()]
 
 
 def _write_assert(callee: str, case_input: Any, expected: Any, rule: CallRule) -> str:
@@ -207,7 +207,7 @@ def _restore_integer_keys(value: Any) -> Any:
     if not isinstance(value, dict):
         return value
     has_number_keys = all(_NUMBER_KEY.fullmatch(key) for key in value)
-    return {read_number(key) if has_number_keys else key: _restore_integer_keys(inner) for key, inner in value.items()}
+    return {int(key) if has_number_keys else key: _restore_integer_keys(inner) for key, inner in value.items()}
 
 
 class _NonFiniteFloat(float):
@@ -218,7 +218,7 @@ class _NonFiniteFloat(float):
 
 
 def _literal(value: Any) -> str:
-    return write_literal(_wrap_non_finite(value))
+    return repr(_wrap_non_finite(value))
 
 
 def _wrap_non_finite(value: Any) -> Any:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import re
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.long_numbers import to_json
 from haloforge.judge.importers.shapes.common import drop_fields, read_text_field
 from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 
@@ -77,7 +77,7 @@ def read_task(row: Row) -> Row:
 
     tests = read_text_field(row, "test", "assertion")
     task_id = str(row.get("task_id"))
-    inputs = [to_json(arguments) for field in _INPUT_FIELDS for arguments in _list_inputs(row, field)]
+    inputs = [json.dumps(arguments) for field in _INPUT_FIELDS for arguments in _list_inputs(row, field)]
     if inputs and task_id not in _SEVERAL_RIGHT_RESULTS:
         if task_id in _COMPARED_AS_SETS:
             normalizer = "set"

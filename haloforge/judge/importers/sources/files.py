@@ -6,6 +6,7 @@ interpret the fields. Rows are streamed, except that a JSON array, YAML and CSV 
 
 from __future__ import annotations
 
+import ast
 import io
 import json
 import logging
@@ -15,9 +16,9 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, TypeVar
 
+from haloforge.core import MAX_NUMBER_DIGITS
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.escapes import format_json, quote_text
-from haloforge.core.long_numbers import MAX_NUMBER_DIGITS, read_literal, read_number
 from haloforge.core.records import HALF_CHARACTER
 from haloforge.core.secrecy import hide_secrets
 from haloforge.core.texts import (
@@ -178,7 +179,7 @@ def _make_object(pairs: list[tuple[str, Any]]) -> Row:
     return result
 
 
-_decoder = json.JSONDecoder(parse_int=read_number, object_pairs_hook=_make_object)
+_decoder = json.JSONDecoder(object_pairs_hook=_make_object)
 
 
 def _read_json_lines(file: Any, what: str, path: Path, on_bad: OnBad) -> Iterator[tuple[str, Any]]:
@@ -287,7 +288,7 @@ def parse_structure(text: Any) -> Any:
         return _parse_json(text)
     except BadInput:
         try:
-            parsed = read_literal(text.strip())
+            parsed = ast.literal_eval(text.strip())
         except (ValueError, SyntaxError, RecursionError, MemoryError, TypeError):
             return text
         return parsed if isinstance(parsed, list | dict) and not _is_too_deep(parsed) else text

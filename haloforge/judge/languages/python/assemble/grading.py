@@ -12,9 +12,8 @@ import re
 import symtable
 from functools import cache
 
-from haloforge.core.long_numbers import parse_module
 from haloforge.core.records import Task
-from haloforge.judge.answers.lexing import parse_python
+from haloforge.judge.answers.lexing import parse_module, parse_python
 from haloforge.judge.answers.names import find_bound_names, find_read_names
 from haloforge.judge.profiles import CALLS_HEAD, STAR_IMPORTS, get_profile
 

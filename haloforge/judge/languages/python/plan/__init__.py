@@ -8,12 +8,12 @@ import keyword
 import re
 from dataclasses import replace
 
-from haloforge.core.long_numbers import parse_module
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import (
     DEFINITION_NODES,
     FUNCTION_NODES,
     explain_syntax_error,
+    parse_module,
     parse_python,
 )
 from haloforge.judge.languages.python import assemble as assembling

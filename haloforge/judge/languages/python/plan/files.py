@@ -11,9 +11,9 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import PurePosixPath
 
-from haloforge.core.long_numbers import parse_module
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import (
+    parse_module,
     parse_python,
 )
 from haloforge.judge.languages.python.marks import MarkInserter, is_check

@@ -11,7 +11,6 @@ import typing
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from haloforge.core.long_numbers import in_hexadecimal
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import (
     DEFINITION_NODES,
@@ -140,7 +139,7 @@ class _Globals(NamedTuple):
 
 
 def find_globals(source: str) -> _Globals:
-    top = symtable.symtable(in_hexadecimal(source), TESTS_FILE, "exec")
+    top = symtable.symtable(source, TESTS_FILE, "exec")
     bound = {
         symbol.get_name()
         for symbol in top.get_symbols()

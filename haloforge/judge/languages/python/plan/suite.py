@@ -10,7 +10,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from haloforge.core.long_numbers import compile_python
 from haloforge.judge.answers.lexing import (
     mask_literals,
 )
@@ -90,7 +89,7 @@ def asks_identity(tests: str) -> bool:
 
 def compile_to_bytes(tree: ast.Module, path: str = TESTS_FILE) -> bytes:
     """Return marshalled bytecode. Sandboxes run the same interpreter as this process."""
-    return marshal.dumps(compile_python(tree, path)) if tree.body else b""
+    return marshal.dumps(compile(tree, path, "exec", dont_inherit=True)) if tree.body else b""
 
 
 def write_marked_file(tree: ast.Module, path: str, marks: MarkInserter) -> str:

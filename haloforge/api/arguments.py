@@ -121,10 +121,7 @@ class Settings(Generic[ConfigT]):
         if name is None:
             stem = re.sub(r"\W", "", getattr(verifier, "__name__", type(verifier).__name__))
             source = format_verifier_module(verifier)
-            file = f"verifier_{stem}_{digest_behaviour(verifier, plain_only=True)}.py"
-            # An output that version 0.3.0 started has the file under the older digest, and must keep that name.
-            if not (_make_inputs_folder(output) / file).exists():
-                file = f"verifier_{stem}_{digest_behaviour(verifier)}.py"
+            file = f"verifier_{stem}_{digest_behaviour(verifier)}.py"
             name = f"{_write_input(output, file, source)}:{CLASS_NAME}"
 
         self.values.pop("verifier.class", None)

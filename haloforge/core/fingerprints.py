@@ -44,15 +44,6 @@ def has_fingerprint(folder: str | Path, wanted: str) -> bool:
         return False
 
 
-def fingerprint_by_sizes(folder: Path) -> str:
-    """The fingerprint that releases up to 0.3.0 stored. Of all but JSON files it covers only names and sizes."""
-    digest = hashlib.sha256()
-    for file in sorted(filter(Path.is_file, folder.iterdir())):
-        content = file.read_bytes() if file.suffix == ".json" else f"{file.stat().st_size}\0".encode()
-        digest.update(f"{file.name}\0".encode() + content)
-    return digest.hexdigest()[:16]
-
-
 def digest_file(file: Path) -> str:
     cache_file = paths.home() / "cache" / "digests" / hashlib.sha256(os.fsencode(file.resolve())).hexdigest()
     with file.open("rb") as content:

@@ -73,7 +73,7 @@ def write_selections(
     def is_ours(file: Path) -> bool:
         if was_written(file, command):
             return True
-        # Earlier releases did not record what they wrote, but writing the same rows again loses nothing.
+        # The note may lie in another HALOFORGE_HOME, and writing the same rows again loses nothing.
         return file.read_bytes() == "".join(_format_lines(file, selections[file], folder)).encode()
 
     with contextlib.ExitStack() as held:

@@ -13,6 +13,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Literal
 
+from haloforge import migrations
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_write_error, write_text
 from haloforge.core.records import Task
@@ -72,8 +73,9 @@ class TaskHistory:
     def write(self, folder: Path) -> None:
         """Write the history into an output folder or a model's folder. Raises RunStopped if that fails."""
         rows = [{"role": role, **asdict(trace)} for role, trace in self.entries.values()]
+        record = migrations.HISTORY.stamp({"tasks": rows})
         with stop_on_write_error(folder / HISTORY_FILE):
-            write_text(folder / HISTORY_FILE, json.dumps({"schema": 1, "tasks": rows}, separators=(",", ":")) + "\n")
+            write_text(folder / HISTORY_FILE, json.dumps(record, separators=(",", ":")) + "\n")
 
     @classmethod
     def read(cls, folder: Path) -> TaskHistory:
@@ -84,7 +86,8 @@ class TaskHistory:
             return history
 
         try:
-            for row in json.loads(file.read_bytes())["tasks"]:
+            record, _ = migrations.HISTORY.read(file)
+            for row in record["tasks"]:
                 role = ROLES[ROLES.index(row.pop("role"))]
                 history.add(role, Trace(**row))
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as e:

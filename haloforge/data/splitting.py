@@ -30,7 +30,7 @@ MAX_MOVED_FUNCTIONS = 1 / 3
 
 
 def is_mined(row: Row) -> bool:
-    """Whether the row is a mined task, including those of earlier releases, whose rows carry their project."""
+    """Whether the row is for a function of a project, which is stored beside the row or in its `files`."""
     has_function = all(row.get(name) for name in ("files", "entry_point", "reference", "source"))
     return row.get("tests_kind") == "project" or (row.get("tests_kind") == "files" and has_function)
 

@@ -25,6 +25,7 @@ from haloforge.demo.functions import format_tasks
 from haloforge.demo.kinds import TASK_KINDS
 from haloforge.demo.languages import C, Language
 from haloforge.engine.seeds import derive_seed
+from haloforge.migrations.demo import EARLIER_RECIPES
 from haloforge.model.checkpoint import is_model
 from haloforge.trainer.sft_rows import read_sft_rows
 
@@ -57,8 +58,8 @@ class Recipe:
         return self.steps * self.batch_size
 
 
-RECIPES = {C.name: (Recipe(steps=800, prompts_per_kind=16), Recipe())}
-"""Recipes by language, the current one first. Older ones let earlier runs resume. Other languages use Recipe()."""
+RECIPES = {C.name: Recipe(steps=800, prompts_per_kind=16)}
+"""The languages that do not use Recipe()."""
 
 
 def task_sets(recipe: Recipe, language: Language = C) -> dict[str, list[Task]]:
@@ -88,12 +89,14 @@ def build_data_files(recipe: Recipe, language: Language = C) -> dict[str, str]:
 
 
 def choose_demo(home: Path, language: Language, begun_with: str | None = None) -> LanguageDemo:
-    """Return a language's demo. `begun_with`, the base model digest of a resumed run, may select an older recipe."""
-    demos = (LanguageDemo(home, recipe, language) for recipe in RECIPES.get(language.name, (Recipe(),)))
-    current = next(demos)
+    """Return a language's demo. `begun_with`, the base model digest of a resumed run, may select its recipe."""
+    current = LanguageDemo(home, RECIPES.get(language.name), language)
     if begun_with in (None, current.digest):
         return current
-    return next((earlier for earlier in demos if earlier.digest == begun_with), current)
+
+    recipes = (replace(current.recipe, **values) for values in EARLIER_RECIPES.get(language.name, ()))
+    demos = (LanguageDemo(home, recipe, language) for recipe in recipes)
+    return next((demo for demo in demos if demo.digest == begun_with), current)
 
 
 class LanguageDemo(DemoFolder):

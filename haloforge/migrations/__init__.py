@@ -9,6 +9,14 @@ A step works on JSON and files, never on the classes of other packages, so it ne
 
 from __future__ import annotations
 
+from haloforge.migrations import mining, models, verdicts
 from haloforge.migrations.format import Format
 
 SFT = Format("an SFT folder")
+MODEL = Format("a trained model", (models.to_2,))
+HISTORY = Format("a task history")
+VERDICTS = Format("an output of verify", (verdicts.to_2,))
+PROJECT = Format("a mined project", (mining.project_to_2, mining.project_to_3), key="format")
+MINING = Format("the progress of mining", (mining.progress_to_2,))
+PICKLE = Format("a function or class that was passed from Python")
+PROGRESS = Format("a command's progress")

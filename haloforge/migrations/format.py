@@ -101,7 +101,7 @@ class Format:
 
     def upgrade(self, record: Record, path: Path) -> Record:
         """Return a record, which was read from `path`, in today's format. Raises BadInput if it has a newer one."""
-        return self._apply_steps(record, path)[0]
+        return self.apply_steps(record, path)[0]
 
     def read(self, path: Path) -> tuple[Record, Files]:
         """Return the record at `path`, and the files beside it, in today's format. Nothing is written.
@@ -110,12 +110,12 @@ class Format:
             BadInput: the format is newer than ours.
             OSError, ValueError: the file cannot be read, or holds no JSON object.
         """
-        return self._apply_steps(_read_record(path), path)
+        return self.apply_steps(_read_record(path), path)
 
     def migrate(self, path: Path) -> tuple[Record, Files]:
         """Like `read`, and store the result unless the folder is read-only. The caller holds the folder's lock."""
         stored = _read_record(path)
-        record, files = self._apply_steps(stored, path)
+        record, files = self.apply_steps(stored, path)
         if stored.get(self.key, 1) == self.number:
             return record, files
 
@@ -128,7 +128,8 @@ class Format:
                     raise
         return record, files
 
-    def _apply_steps(self, record: Record, path: Path) -> tuple[Record, Files]:
+    def apply_steps(self, record: Record, path: Path) -> tuple[Record, Files]:
+        """Like `read`, for a record that the caller has read from `path`."""
         number = record.get(self.key, 1)
         if type(number) is not int or number < 1:
             raise BadInput(f"{path} is damaged: its `{self.key}` is {number!r}, not the number of a format")

@@ -7,7 +7,6 @@ the hub, only the small files are fetched here; its weights follow once a run be
 from __future__ import annotations
 
 import contextlib
-import logging
 import re
 import shutil
 from collections.abc import Iterable
@@ -18,8 +17,9 @@ from typing import Any
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import make_folder
-from haloforge.core.fingerprints import fingerprint, fingerprint_by_sizes
+from haloforge.core.fingerprints import fingerprint
 from haloforge.core.hub import is_hub_id
+from haloforge.migrations.models import accept_digest_by_sizes
 from haloforge.model import hub
 from haloforge.model.metadata import (
     find_faulty_weights,
@@ -29,8 +29,6 @@ from haloforge.model.metadata import (
     read_tensor_shapes,
     read_weight_shapes,
 )
-
-log = logging.getLogger("haloforge")
 
 TOKEN_LAYERS = ("embed_tokens", "wte", "embed_in", "word_embeddings", "tok_embeddings", "lm_head", "embed_out")
 """Layers with a row for each token. Two of them may be tied, and an adapter may have more rows than its base."""
@@ -86,15 +84,9 @@ class StartPoint:
         return " ".join(map(fingerprint, self.folders))
 
     def renew_digest(self, stored: dict[str, Any], key: str = "start_digest") -> None:
-        """If `stored[key]` is this model's digest as an earlier release computed it, update it in place."""
-        if stored.get(key) == " ".join(fingerprint(folder, hub.is_model_file) for folder in self.folders):
-            stored[key] = self.digest
-        elif stored.get(key) == " ".join(map(fingerprint_by_sizes, self.folders)):
-            log.warning(
-                "this output was begun by a release that knew weights only by their size: if those of %s are not the "
-                "ones that it began with, begin anew",
-                self.adapter_dir or self.base_dir,
-            )
+        """If `stored[key]` stands for this model, update it in place. Others may have added files to a hub's model."""
+        of_model_files = " ".join(fingerprint(folder, hub.is_model_file) for folder in self.folders)
+        if stored.get(key) == of_model_files or accept_digest_by_sizes(stored.get(key), self.folders):
             stored[key] = self.digest
 
     @property

@@ -8,8 +8,11 @@ import math
 from pathlib import Path
 from typing import Any
 
+from haloforge import migrations
 from haloforge.core.errors import BadInput
+from haloforge.migrations.format import Files, Record
 
+MODEL_RECORD_FILE = "prompt_format.json"
 _CONTEXT_KEYS = ("max_position_embeddings", "n_positions", "max_sequence_length", "seq_length")
 
 
@@ -20,6 +23,12 @@ def read_json_object(file: Path) -> dict[str, Any]:
     except (OSError, ValueError):
         return {}
     return value if isinstance(value, dict) else {}
+
+
+def read_model_record(model: Path) -> tuple[Record, Files]:
+    """Return what haloforge has recorded in a model's folder, and the folder's files. Any model may be asked."""
+    file = model.resolve() / MODEL_RECORD_FILE
+    return migrations.MODEL.apply_steps(read_json_object(file), file)
 
 
 def read_config(model_dir: str | Path) -> dict[str, Any]:

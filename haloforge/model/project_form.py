@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar, get_args
@@ -13,7 +14,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import write_text
 from haloforge.core.records import ProjectForm, Task
 from haloforge.model.checkpoint import StartPoint
-from haloforge.model.metadata import read_json_object
+from haloforge.model.metadata import read_model_record
 
 RECORD_FILE = "project_form.json"
 
@@ -53,15 +54,16 @@ def apply_form(tasks: Mapping[str, Task], config: RaftConfig) -> dict[str, Task]
 
 
 def read_form(start: StartPoint) -> ProjectForm:
-    """Return a model's training form. An adapter without a record is from a release that used "quoted"."""
-    record = read_json_object(Path(start.adapter_dir or start.base_dir) / RECORD_FILE)
-    form: ProjectForm = record.get("project_form", "")
-    if form in get_args(ProjectForm):
-        return form
-    return "quoted" if start.adapter_dir else "auto"
+    """Return the form that a model was trained in, or "auto" if its folder names none."""
+    _, files = read_model_record(start.folders[-1])
+    with suppress(OSError, ValueError, KeyError, TypeError):
+        form: ProjectForm = json.loads(files.read(RECORD_FILE))["project_form"]
+        if form in get_args(ProjectForm):
+            return form
+    return "auto"
 
 
 def record_form(model: Path, form: ProjectForm) -> None:
-    """Write the form into a trained model's folder, unless that has a record. "quoted" is implied by having none."""
-    if form != "quoted" and not (model / RECORD_FILE).exists():
+    """Write the form into a trained model's folder, unless that has a record."""
+    if not (model / RECORD_FILE).exists():
         write_text(model / RECORD_FILE, json.dumps({"project_form": form}) + "\n")

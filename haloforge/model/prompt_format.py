@@ -12,22 +12,19 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-import yaml
-
+from haloforge import migrations
 from haloforge.config import RaftConfig, SftConfig
-from haloforge.config.former_keys import rename_former_keys
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import format_json
 from haloforge.core.files import write_text
 from haloforge.core.sealing import seal_secrets, unseal_secrets
 from haloforge.model.checkpoint import StartPoint
-from haloforge.model.metadata import read_json_object
+from haloforge.model.metadata import MODEL_RECORD_FILE, read_json_object, read_model_record
 from haloforge.model.project_form import RECORD_FILE as FORM_FILE
 from haloforge.model.project_form import ConfigT, record_form
 
 log = logging.getLogger("haloforge")
 
-RECORD_FILE = "prompt_format.json"
 TEMPLATE_FILE = "chat_template.jinja"
 _TRAINED_MODEL = re.compile(r"final_model|checkpoint-\d+|cycle_\d+_\w+")
 """Matches the names of the model folders inside the output folder of a run or an SFT."""
@@ -69,7 +66,7 @@ def inherit_prompt_format(config: ConfigT, start: StartPoint) -> ConfigT:
 def read_prompt_format(start: StartPoint) -> PromptFormat:
     """Read what the model's folder says about its format. Secrets in it are sealed."""
     model = start.folders[-1].resolve()
-    recorded = _read_record(model) if (model / RECORD_FILE).exists() else _read_settings_of_training(model)
+    recorded = _read_record(model)
     if not start.adapter_dir:
         return recorded
 
@@ -96,13 +93,9 @@ def record_prompt_format(model: Path, config: RaftConfig | SftConfig, texts_only
     record = {
         "system_prompt": config.generation.system_prompt,
         "chat_template_kwargs": config.model.model_dump(mode="json")["chat_template_kwargs"],
+        "texts_only": texts_only,
     }
-    if texts_only:
-        record["texts_only"] = True
-    if any(record.values()):
-        write_text(model / RECORD_FILE, format_json(seal_secrets(record, keep=True)) + "\n")
-    else:
-        (model / RECORD_FILE).unlink(missing_ok=True)  # a full model begins as a copy of its base's files
+    write_text(model / MODEL_RECORD_FILE, format_json(migrations.MODEL.stamp(seal_secrets(record, keep=True))) + "\n")
 
 
 def read_chat_template(folder: Path) -> str | None:
@@ -119,26 +112,15 @@ def read_chat_template(folder: Path) -> str | None:
 
 
 def _read_record(model: Path) -> PromptFormat:
-    record = read_json_object(model / RECORD_FILE)
+    record, _ = read_model_record(model)
     system_prompt = record.get("system_prompt")
     variables = record.get("chat_template_kwargs")
     if not isinstance(system_prompt, str | None) or not isinstance(variables, dict):
         raise BadInput(
-            f"{model / RECORD_FILE} is damaged; expected system_prompt and chat_template_kwargs. Copy it again, or "
-            "delete it and give these settings yourself"
+            f"{model / MODEL_RECORD_FILE} is damaged; expected system_prompt and chat_template_kwargs. Copy it "
+            "again, or delete it and give these settings yourself"
         )
     return PromptFormat(system_prompt, variables, texts_only=bool(record.get("texts_only")))
-
-
-def _read_settings_of_training(model: Path) -> PromptFormat:
-    """Read the format from the config in the model's parent folder, where earlier releases kept the only copy."""
-    if not _TRAINED_MODEL.fullmatch(model.name):
-        return PromptFormat()
-    try:
-        settings = rename_former_keys(yaml.safe_load(model.with_name("resolved_config.yaml").read_bytes()))
-        return PromptFormat(settings["generation"]["system_prompt"], settings["model"].get("chat_template_kwargs", {}))
-    except (OSError, yaml.YAMLError, KeyError, TypeError, AttributeError):  # another trainer's folder
-        return PromptFormat()
 
 
 def _find_changed_tokens(adapter: Path, base: Path, template: str) -> dict[str, str]:

@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from haloforge import migrations
 from haloforge.core.errors import find_first_error
 from haloforge.core.escapes import format_json
 from haloforge.core.files import write_text
@@ -185,7 +186,7 @@ class LogLines(ProgressListener):
 class ProgressFile(ProgressListener):
     """Atomically rewrites `<run>/progress.json`, for `haloforge status` in another terminal.
 
-    Holds {"schema": 1, "state": "running" | "finished" | "stopped", "how", "pid", "host", "started_at", "updated_at"
+    Holds {"schema", "state": "running" | "finished" | "stopped", "how", "pid", "host", "started_at", "updated_at"
     (Unix seconds), "stage": the record of the current or last stage, and what `facts` adds}.
     """
 
@@ -216,8 +217,9 @@ class ProgressFile(ProgressListener):
     def _write(self, state: str, how: str | None = None) -> None:
         self._written = self._clock()
         stage = self._stage.record() if self._stage is not None else None
-        record = {"schema": 1, "state": state, "how": how, **self.facts, "updated_at": self._written, "stage": stage}
-        write_text(self._file, format_json(record, indent=1, default=list) + "\n", sync=False)
+        record = {"state": state, "how": how, **self.facts, "updated_at": self._written, "stage": stage}
+        text = format_json(migrations.PROGRESS.stamp(record), indent=1, default=list) + "\n"
+        write_text(self._file, text, sync=False)
 
 
 def make_terminal_listeners(quiet: bool) -> list[ProgressListener]:

@@ -24,7 +24,8 @@ from haloforge.actors.ray_internals import list_packed_files
 from haloforge.actors.working_dir import check_size
 from haloforge.config import ClusterBlock, RaftConfig
 from haloforge.core.errors import BadInput, RunStopped
-from haloforge.core.fingerprints import fingerprint, fingerprint_by_sizes
+from haloforge.core.fingerprints import fingerprint
+from haloforge.migrations.models import fingerprint_by_sizes
 from haloforge.model.checkpoint import ensure_permanent_folder
 from tests.support.paths import ROOT
 from tests.support.tiny_models import change_last_weight

@@ -17,7 +17,6 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import Answer, Task
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import GCCVerifier, Verifier, VerifyResult, get_verifier, verdict
-from haloforge.judge.verifiers.pickled import digest_behaviour
 
 ROWS = [
     {"id": "a", "prompt": "Print 1.", "language": "c", "tests": [{"input": "", "output": "1"}]},
@@ -141,14 +140,6 @@ def test_other_data_makes_another_verifier_and_the_same_data_does_not(sent, cell
     checks = [run_cell(one) for one in (cell, cell, cell.replace("3", "4"))]
     first, same, changed = (sent(verifier=check).verifier.type for check in checks)
     assert first == same != changed
-
-
-def test_an_output_of_the_release_before_keeps_its_verifier(sent):
-    check = run_cell("import pathlib\nFILE = pathlib.Path('3')\ndef check(text): return text == FILE.read_text()")
-    stored = Path(f"run.inputs/verifier_check_{digest_behaviour(check, plain_only=True)}.py").absolute()
-    assert sent(verifier=check, output_dir="run").verifier.type != f"{stored}:Verifier"
-    stored.touch()
-    assert sent(verifier=check, output_dir="run").verifier.type == f"{stored}:Verifier"
 
 
 @pytest.mark.parametrize(

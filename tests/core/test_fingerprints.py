@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from haloforge.core import fingerprints
-from haloforge.core.fingerprints import fingerprint, fingerprint_by_sizes, has_fingerprint
+from haloforge.core.fingerprints import fingerprint, has_fingerprint
+from haloforge.migrations.models import fingerprint_by_sizes
 
 pytestmark = pytest.mark.usefixtures("home")
 FILES = {"config.json": b"{}", "chat_template.jinja": b"{{ a }}", "model.safetensors": bytes(1000)}

@@ -25,7 +25,7 @@ import yaml
 from haloforge import config as schema
 from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput, ProcessLost, RunStopped
-from haloforge.core.fingerprints import fingerprint_by_sizes
+from haloforge.migrations.models import fingerprint_by_sizes
 from haloforge.run.folders.output import OutputFolder
 from haloforge.trainer import checkpoints
 from haloforge.trainer.plan import StepPlan

@@ -10,9 +10,9 @@ from haloforge.benchmark import local
 from haloforge.benchmark.definition import Benchmark
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
-from haloforge.core.fingerprints import fingerprint_by_sizes
 from haloforge.jobs import raft
 from haloforge.judge.tasks.prompts import read_prompts
+from haloforge.migrations.models import fingerprint_by_sizes
 from tests.support.tiny_models import build_model, change_last_weight
 
 WARNING = "knew weights only by their size"

@@ -117,6 +117,7 @@ def test_the_form_follows_the_setting_then_the_adapter_then_the_models_tokens(to
         return decide_form(config, StartPoint(str(base), adapter and str(adapter)), True).generation.project_form
 
     assert [decide(plain), decide(filling), decide(filling, form="chat")] == ["chat", "infill", "chat"]
+    (tmp_path / "adapter_config.json").touch()
     assert decide(filling, tmp_path) == "quoted", "an adapter without a record"
     record_form(tmp_path, "chat")
     assert [decide(filling, tmp_path), decide(filling, tmp_path, "infill")] == ["chat", "infill"]

@@ -17,7 +17,8 @@ from haloforge.jobs.preparation.raft import check_run
 from haloforge.jobs.preparation.sft import prepare_sft
 from haloforge.jobs.preparation.tasks import read_tasks
 from haloforge.model.checkpoint import resolve_start_point
-from haloforge.model.prompt_format import RECORD_FILE, inherit_prompt_format, record_prompt_format
+from haloforge.model.metadata import MODEL_RECORD_FILE
+from haloforge.model.prompt_format import inherit_prompt_format, record_prompt_format
 from haloforge.model.rendering import load_tokenizer, render_prompt
 from haloforge.run.folders.output import OutputFolder
 from haloforge.run.reports.model_card import make_portable
@@ -165,7 +166,7 @@ def test_the_export_of_a_model_without_a_chat_template_gets_one_for_its_system_p
 
 
 def test_a_damaged_record_is_refused(trained):
-    (trained / RECORD_FILE).write_text("{")
+    (trained / MODEL_RECORD_FILE).write_text("{")
 
-    with pytest.raises(BadInput, match=f"{RECORD_FILE} is damaged"):
+    with pytest.raises(BadInput, match=f"{MODEL_RECORD_FILE} is damaged"):
         ask_in_raft(trained)

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import itertools
+import shutil
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+
+from tests.support.paths import ROOT
 
 
 class Killed(BaseException):
@@ -36,3 +39,8 @@ def fail_at_write(number, error=None):
 def read_tree(folder):
     """The content of every file under a folder, by relative name."""
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+def copy_sample(name, folder):
+    """Copy a folder of tests/migrations/samples/ into `folder`, and return that."""
+    return shutil.copytree(ROOT / "tests/migrations/samples" / name, folder, dirs_exist_ok=True)

@@ -10,20 +10,22 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
+from haloforge import migrations
 from haloforge.core.errors import BadInput
-from haloforge.core.files import FileLock, LockHeld, RowFile, stop_on_write_error
+from haloforge.core.files import FileLock, LockHeld, RowFile, format_json_line, stop_on_write_error, write_text
 from haloforge.core.ownership import has_only_rows, require_own_file
 from haloforge.core.records import Task
-from haloforge.data.mining.kinds import EASY_ROUND, KIND_NAMES, LAST_ROUND
 from haloforge.data.mining.trials import Refusal
 from haloforge.data.reasons import Reasons
 from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.tasks.places import rebase_project
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.judge.verifiers.projects.stored import Project, read_project, write_project
+from haloforge.migrations.mining import has_project_in_row
 
 PROGRESS_FILE = "progress.jsonl"
-"""Its first row names the stored project and the kinds. Each further row records the progress of one batch."""
+"""Its first row names the format, the stored project, the kinds and the order (`easy`; None fits both). Each further
+row records the progress of one batch."""
 
 
 class Output:
@@ -54,6 +56,20 @@ class Output:
             self._lock = FileLock(self.folder / "lock")
         except LockHeld as e:
             raise BadInput(f"{e} is mining into {file}; wait for it, or choose another --output") from e
+        try:
+            self._migrate_progress()
+        except BaseException:
+            self._lock.close()
+            raise
+
+    def _migrate_progress(self) -> None:
+        if rows := list(self._progress.read()):
+            stored = rows[0] | {"batches": rows[1:]}
+            header = migrations.MINING.upgrade(stored, self._progress.path)
+            if header != stored:
+                batches = header.pop("batches")
+                with stop_on_write_error(self._progress.path):
+                    write_text(self._progress.path, "".join(map(format_json_line, [header, *batches])))
 
     def find_recorded(self, request: str) -> Project | None:
         """Return the project as an earlier command stored it, if files, environment and options were the same."""
@@ -83,8 +99,8 @@ class Output:
     def resume(self, limit: int | None) -> None:
         """Resume with the existing tasks, or restart if some are missing, there are too many, or the options differ."""
         header, *batches = self._progress.read()
-        has_same_kinds = header.get("kinds", list(KIND_NAMES)) == self.wanted_kinds
-        has_same_order = not limit or header.get("easy", self._is_easy) == self._is_easy
+        has_same_kinds = header["kinds"] == self.wanted_kinds
+        has_same_order = not limit or header["easy"] in (None, self._is_easy)
         is_compatible = has_same_kinds and has_same_order
         for row in self._tasks.read():
             place = row.get("place") or {}
@@ -111,7 +127,7 @@ class Output:
         self.done = {}
         for file in (self._tasks, self._progress):
             file.path.unlink(missing_ok=True)
-        self._progress.append({**header, "kinds": self.wanted_kinds, "easy": self._is_easy})
+        self._progress.append(migrations.MINING.stamp({**header, "kinds": self.wanted_kinds, "easy": self._is_easy}))
 
     def add_task(self, task: Task) -> None:
         row = rebase_project(format_prompt_row(task), Path(), self._tasks.path)
@@ -124,12 +140,11 @@ class Output:
         self.functions.add((row["place"]["path"], row["place"]["function"]))
 
     def get_last_round(self, batch: str) -> int:
-        """Return the last round that a batch has finished, or -1. Earlier releases wrote only `whole`."""
-        row = self.done.get(batch, {"round": -1})
-        return int(row.get("round", LAST_ROUND if row.get("whole") else EASY_ROUND))
+        """Return the last round that a batch has finished, or -1."""
+        return int(self.done[batch]["round"]) if batch in self.done else -1
 
     def get_refused(self, batch: str) -> set[str]:
-        return set(self.done.get(batch, {}).get("refused", ()))
+        return set(self.done[batch]["refused"]) if batch in self.done else set()
 
     def end_batch(self, batch: str, last_round: int, refusals: Iterable[Refusal]) -> None:
         """Record how far a batch has come, and add the refusals to those of its earlier rounds."""
@@ -168,8 +183,7 @@ class Output:
 
 
 def _is_mined(row: Row) -> bool:
-    """Whether the row is a mined task. The first release kept the project's files in each row, and had no `place`."""
-    return "source" in row and ("place" in row or row.keys() >= {"files", "code_path", "cmd"})
+    return row.keys() >= {"source", "place"} or has_project_in_row(row)
 
 
 def _is_progress(row: Row) -> bool:

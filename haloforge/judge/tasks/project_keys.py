@@ -16,13 +16,15 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
+from haloforge import migrations
 from haloforge.core.secrecy import find_known_forms, map_values, split_name
 from haloforge.judge.importers.sources.files import Row, parse_structure
 from haloforge.judge.tasks.archives import DAMAGE_ERRORS, Files, read_archive
 from haloforge.judge.tasks.places import parse_place
+from haloforge.migrations.mining import has_project_in_row
 
 STAND_INS_NOTE = "stand_ins"
-"""The note of a stored project that lists its stand-ins. Without it, the archive still has the keys themselves."""
+"""The note of a stored project that lists its stand-ins."""
 MAX_SCANNED_BYTES = 2 << 20
 """A larger file is data or generated code, and no prompt shows it."""
 MIN_PASSWORD_LENGTH = 6
@@ -118,16 +120,16 @@ class StandIns:
 
 
 def find_stand_ins(manifest: Mapping[str, Any], files: Files) -> StandIns:
-    """Return the stand-ins for the keys that an archive still has, because an earlier release stored it."""
-    if STAND_INS_NOTE in manifest["notes"]:
+    """Return the stand-ins for the keys that an archive still has."""
+    if not manifest["has_real_keys"]:
         return StandIns({})
     return StandIns(files, [part["environment"]["variables"] for part in manifest["parts"]])
 
 
 def hide_project_keys(row: Row, folder: Path) -> Row:
-    """Return a row with stand-ins for its project's keys, if an earlier release mined it. Others are unchanged."""
+    """Return a row with stand-ins for the keys that its project still has. Others are unchanged."""
     place = parse_place(row, folder)
-    if place is None and not _has_project_in_row(row):
+    if place is None and not has_project_in_row(row):
         return row
 
     stand_ins = _read_stand_ins(place.project) if place else None
@@ -145,16 +147,12 @@ def hide_project_keys(row: Row, folder: Path) -> Row:
     return {**row, **shown}
 
 
-def _has_project_in_row(row: Row) -> bool:
-    """Whether the first release mined the row, which put the project's files into each one."""
-    return isinstance(row.get("files"), dict) and "source" in row and " has lost its body. " in str(row.get("prompt"))
-
-
 @lru_cache(maxsize=16)
 def _read_stand_ins(archive: str) -> StandIns | None:
     """Return None if the archive is missing or damaged, which the verifier reports."""
     try:
-        return find_stand_ins(*read_archive(Path(archive)))
+        manifest, files = read_archive(Path(archive))
+        return find_stand_ins(migrations.PROJECT.upgrade(manifest, Path(archive)), files)
     except (OSError, *DAMAGE_ERRORS):
         return None
 

@@ -15,6 +15,7 @@ import logging
 from pathlib import Path
 from typing import Any
 
+from haloforge import migrations
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import format_json
 from haloforge.core.files import (
@@ -101,7 +102,7 @@ class VerdictRows(RowFile):
 
     def _save_note(self) -> None:
         assert self._lock is not None
-        note = {"schema": 2, "written_by": name_this_process(), "made_from": self._provenance.to_json()}
+        note = migrations.VERDICTS.stamp({"written_by": name_this_process(), "made_from": self._provenance.to_json()})
         self._lock.write(format_json(note, indent=1) + "\n")
 
     def _hold(self) -> FileLock:
@@ -113,23 +114,25 @@ class VerdictRows(RowFile):
                 holder = json.loads(str(lock))["written_by"]
             raise BadInput(f"{self.path} is being written by {holder}; wait, or choose another --output") from None
 
-    def _read_note(self, text: str) -> Provenance | None:
-        """Return the record of the stored rows. None: an earlier release wrote them, which kept none."""
+    def _read_note(self, text: str) -> Provenance:
+        """Return the record of the stored rows."""
         try:
-            note = json.loads(text)
-            return Provenance.from_json(note["made_from"]) if note["schema"] > 1 else None
-        except (ValueError, KeyError, TypeError):
+            note = migrations.VERDICTS.upgrade(json.loads(text), self.note)
+            return Provenance.from_json(note["made_from"])
+        except (ValueError, KeyError, TypeError, AttributeError):
             raise BadInput(
                 f"cannot read {self.note}, which says what {self.path} was made from; move both away, or choose "
                 "another --output"
             ) from None
 
-    def _keep_valid_rows(self, stored: Provenance | None) -> None:
-        changes = stored.find_changes(self._provenance) if stored else Changes({"judge": []})
-        if stored and not changes:
+    def _keep_valid_rows(self, stored: Provenance) -> None:
+        changes = stored.find_changes(self._provenance)
+        if not changes:
             self._provenance = stored  # it knows the data files
             return self._load_rows()
 
+        if "judge" in changes:  # another judge may digest the other parts in another way, so they tell nothing
+            changes = Changes({"judge": []})
         backup = choose_backup_path(self.path)
         self.path.rename(backup)
         log.warning("%s, so all answers are judged again; the earlier verdicts are in %s", changes.describe(), backup)

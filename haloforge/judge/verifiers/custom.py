@@ -31,6 +31,7 @@ from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.files import write_shared_folder
 from haloforge.judge.verifiers.base import Verifier, explain_error
 from haloforge.judge.verifiers.functions import make_verifier_class
+from haloforge.migrations.pickles import fill_tools_module
 
 MAX_CODE_BYTES = 4 << 20
 """The size limit of one class's source files; anything larger is data, or another project."""
@@ -152,7 +153,8 @@ def _import_module(source: str, key: str) -> ModuleType:
     assert spec.loader is not None
     sys.modules[name] = module = importlib.util.module_from_spec(spec)
     try:
-        spec.loader.exec_module(module)
+        if not fill_tools_module(module, file):
+            spec.loader.exec_module(module)
     except BaseException:
         del sys.modules[name]
         raise

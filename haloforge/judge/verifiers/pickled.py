@@ -20,26 +20,27 @@ from pathlib import Path
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, get_type_hints
 
+from haloforge import migrations
 from haloforge.core.errors import BadInput
 from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.custom import MAX_CODE_BYTES, is_installed
 from haloforge.judge.verifiers.functions import make_verifier_class
 from haloforge.judge.verifiers.reward_contracts import name_function
+from haloforge.migrations.pickles import load_pickle
 
 CLASS_NAME = "Verifier"
 _MODULE = '''"""Written by haloforge: a verifier that was passed as a Python object, pickled."""
 
 from {module} import load_verifier
 
-{name} = load_verifier(__name__, "{pickled}")
+{name} = load_verifier(__name__, "{pickled}", schema={schema})
 '''
 OBJECT_NAME = "VALUE"
 _OBJECT_MODULE = '''"""Written by haloforge: tools that were passed as Python objects, pickled."""
 
-import base64
-import pickle
+from {module} import load_object
 
-{name} = pickle.loads(base64.b64decode("{pickled}"))
+{name} = load_object(__name__, "{pickled}", schema={schema})
 '''
 
 
@@ -51,13 +52,15 @@ def format_verifier_module(verifier: Any) -> str:
     elif not issubclass(verifier, Verifier):
         raise BadInput(f"verifier is {verifier!r}; expected a name, a subclass of Verifier, or a function")
 
-    return _MODULE.format(module=__name__, name=CLASS_NAME, pickled=_pickle(verifier, "verifier", name))
+    pickled = _pickle(verifier, "verifier", name)
+    return _MODULE.format(module=__name__, name=CLASS_NAME, pickled=pickled, schema=migrations.PICKLE.number)
 
 
 def format_object_module(value: Any, argument: str) -> str:
     """Return the source of a module in which OBJECT_NAME is this value of a Python argument."""
     _resolve_hints(value)
-    return _OBJECT_MODULE.format(name=OBJECT_NAME, pickled=_pickle(value, "tool", f"of `{argument}`"))
+    pickled = _pickle(value, "tool", f"of `{argument}`")
+    return _OBJECT_MODULE.format(module=__name__, name=OBJECT_NAME, pickled=pickled, schema=migrations.PICKLE.number)
 
 
 def _resolve_hints(value: Any) -> None:
@@ -143,11 +146,10 @@ def _list_attributes(value: Any) -> list[tuple[str, Any]]:
     return [(name, member) for name, member in attributes.items() if callable(member) or name[:2] != "__"]
 
 
-def digest_behaviour(verifier: Any, plain_only: bool = False) -> str:
+def digest_behaviour(verifier: Any) -> str:
     """Hash a verifier's code and the values that it uses, so that stored verdicts are not reused after it changes.
 
     Hashing the pickle would not work: its file names and line numbers change each time that a notebook runs a cell.
-    `plain_only` gives the digest of version 0.3.0, without keyword-only defaults and values such as paths and arrays.
     """
     own_modules = _name_own_modules(verifier)
     seen: set[int] = set()
@@ -163,12 +165,12 @@ def digest_behaviour(verifier: Any, plain_only: bool = False) -> str:
         if id(value) in seen:
             return None
         seen.add(id(value))
-        return [describe(part) for part in _list_parts(value, own_modules, plain_only)]
+        return [describe(part) for part in _list_parts(value, own_modules)]
 
     return hashlib.sha256(repr(describe(verifier)).encode()).hexdigest()[:8]
 
 
-def _list_parts(value: Any, own_modules: set[str], plain_only: bool) -> Iterable[Any]:
+def _list_parts(value: Any, own_modules: set[str]) -> Iterable[Any]:
     """List the values that determine an object's behaviour. Installed code and non-data objects count by name only."""
     if isinstance(value, list):
         return value
@@ -183,7 +185,7 @@ def _list_parts(value: Any, own_modules: set[str], plain_only: bool) -> Iterable
 
     if _name_module(value) not in own_modules:
         is_data = not callable(value) and type(value).__eq__ is not object.__eq__  # data is compared by value
-        if is_data and not plain_only:
+        if is_data:
             with suppress(pickle.PicklingError, TypeError, AttributeError):
                 # A tensor's pickle contains its memory address, so its values are pickled instead.
                 return [pickle.dumps(value.tolist() if type(value).__module__ == "torch" else value)]
@@ -191,8 +193,7 @@ def _list_parts(value: Any, own_modules: set[str], plain_only: bool) -> Iterable
 
     if isinstance(value, FunctionType):
         used_values = [value.__globals__.get(name) for name in _list_names(value.__code__)]
-        if not plain_only:
-            used_values += (value.__kwdefaults__ or {}).items()
+        used_values += (value.__kwdefaults__ or {}).items()
         return (
             value.__code__,
             value.__defaults__,
@@ -212,9 +213,15 @@ def _list_names(code: CodeType) -> list[str]:
     return names
 
 
-def load_verifier(module: str, pickled: str) -> type[Verifier]:
+def load_object(module: str, pickled: str, **record: Any) -> Any:
+    """Return the value of a module that this one wrote. Stored modules import this function and the next from here."""
+    path = Path(getattr(sys.modules.get(module), "__file__", module))
+    return load_pickle(migrations.PICKLE.upgrade(record | {"pickle": pickled}, path)["pickle"])
+
+
+def load_verifier(module: str, pickled: str, **record: int) -> type[Verifier]:
     """Return the verifier class of a module that `format_verifier_module` wrote."""
-    loaded = pickle.loads(base64.b64decode(pickled))
+    loaded = load_object(module, pickled, **record)
     if isinstance(loaded, type) and issubclass(loaded, Verifier):
         return loaded
     return make_verifier_class(loaded, _name(loaded), module)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import zipfile
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
+from haloforge import migrations
 from haloforge.data.files import write_rows
 from haloforge.data.mining import preparing
 from haloforge.judge.importers.sources.files import read_rows
@@ -73,6 +75,7 @@ def test_tasks_that_were_stored_with_their_keys_are_read_and_judged_without_them
     with monkeypatch.context() as earlier_release:
         earlier_release.setattr(preparing, "StandIns", lambda *_: StandIns({}))
         earlier_release.setattr(preparing, "STAND_INS_NOTE", "unused")
+        earlier_release.setattr(migrations, "PROJECT", replace(migrations.PROJECT, steps=migrations.PROJECT.steps[:1]))
         earlier_release.setattr("haloforge.judge.verifiers.projects.stored.find_stand_ins", lambda *_: StandIns({}))
         mined = mine(project, *FLAGS)
     _read_archive.cache_clear()

@@ -22,6 +22,7 @@ from importlib.util import decode_source
 from pathlib import Path
 from typing import Any
 
+from haloforge import migrations
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.files import stop_on_write_error
@@ -29,7 +30,6 @@ from haloforge.judge.languages import LANGUAGES, MINED
 from haloforge.judge.tasks.archives import DAMAGE_ERRORS, FILES, MANIFEST, Files, read_archive
 from haloforge.judge.tasks.project_keys import find_stand_ins
 
-FORMAT = 2
 # A Python encoding declaration in the first two lines (PEP 263).
 _CODING = re.compile(r"\A(?:[ \t]*(?:#.*)?\n)??[ \t]*#.*?coding[:=][ \t]*([-\w.]+)")
 MAX_NAMED_CHANGES = 3
@@ -52,7 +52,7 @@ class Environment:
     links: dict[str, str] = field(default_factory=dict)
     """Symlinks to create: path in the sandbox's folder → the mounted folder that is its target."""
     versions: dict[str, str] = field(default_factory=dict)
-    """What `read_versions` returned when the tests were recorded. Format 1 has none."""
+    """What `read_versions` returned when the tests were recorded."""
 
 
 @dataclass(frozen=True)
@@ -147,7 +147,8 @@ def compute_digest(files: Files, more: Any = None) -> str:
 
 def write_project(project: Project, folder: Path) -> Path:
     """Store the project in `folder` atomically."""
-    manifest = {"format": FORMAT, "name": project.name, "parts": list(map(asdict, project.parts))}
+    parts = list(map(asdict, project.parts))
+    manifest = migrations.PROJECT.stamp({"name": project.name, "parts": parts, "has_real_keys": False})
     path = folder / f"{compute_digest(project.files, manifest)}.zip"
     temporary_path = path.with_suffix(".part")
     with stop_on_write_error(path):
@@ -172,7 +173,7 @@ def locate_sent_project(path: str) -> Path:
 
 
 def read_project(path: str) -> Project:
-    """Load a stored project. Raises MissingTool if it is absent, BadInput if damaged or of a later release."""
+    """Load a stored project. Raises MissingTool if it is absent, BadInput if damaged or too new."""
     archive_path = locate_project(path)
     if archive_path is None:
         raise MissingTool(f"{path} is missing. It holds the project of these tasks, and must be moved with their file")
@@ -182,19 +183,16 @@ def read_project(path: str) -> Project:
 @lru_cache(maxsize=16)
 def _read_archive(found: Path) -> Project:
     try:
-        manifest, files = read_archive(found)
-        if manifest["format"] > FORMAT:
-            raise BadInput(f"{found} was written by a later release of haloforge; upgrade")
-        stand_ins = find_stand_ins(manifest, files)
-
-        notes = manifest.pop("notes")
-        if compute_digest(files, manifest) != found.stem:
+        stored, files = read_archive(found)
+        manifest = migrations.PROJECT.upgrade(stored, found)
+        if compute_digest(files, {key: stored[key] for key in stored if key != "notes"}) != found.stem:
             raise ValueError("its content does not fit its name")
 
+        stand_ins = find_stand_ins(manifest, files)
         parts = [parse_part(row) for row in stand_ins.replace(manifest["parts"])]
         if stand_ins.by_key:
             parts = [_note_real_keys(part) for part in parts]
-        return Project(manifest["name"], stand_ins.replace_in_files(files), parts, notes)
+        return Project(manifest["name"], stand_ins.replace_in_files(files), parts, manifest["notes"])
     except DAMAGE_ERRORS as e:
         raise BadInput(f"{found} is damaged ({e}); mine the project again") from e
 
@@ -234,7 +232,7 @@ def describe_change(before: Mapping[str, str], now: Mapping[str, str]) -> str:
     if _REAL_KEYS in before:
         return "its keys are replaced by stand-ins"
     if not before:
-        return "an earlier release mined it, and did not record its packages"
+        return "its packages were not recorded"
     names = sorted(name for name in {*before, *now} if before.get(name) != now.get(name))
     changes = [f"{name} {before.get(name, 'missing')} → {now.get(name, 'missing')}" for name in names]
 

@@ -17,7 +17,6 @@ import yaml
 from haloforge import config as schema
 from haloforge.config import RaftConfig, ResolvedConfig, SftConfig
 from haloforge.config.deadline import Deadline
-from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.launch import read_launch
@@ -48,9 +47,6 @@ def list_set_keys(resolved: ResolvedConfig[Any], folder: RunFolder | SftFolder) 
     typed = [key for key, source in resolved.sources.items() if not source.startswith(STORED_SOURCE)]
 
     keys = set(run.get("set_keys", ()))
-    if "identity" in run and "set_keys" not in run:  # an earlier release stored only the config
-        keys = {key for key in changed if (key, changed[key]) not in EARLIER_VALUES.items()}
-        keys -= {"model.chat_template_date", "lora.target_modules"}
 
     # A typed key may be a whole block, or lie inside a mapping such as `verifier.args`.
     for key in schema.flatten(values):
@@ -96,7 +92,8 @@ def warn_of_newer_rows(
 def _can_go_on(resolved: ResolvedConfig[Any], folder: RunFolder | SftFolder) -> bool:
     config = resolved.config
     is_control = isinstance(config, RaftConfig) and config.raft.control_of
-    return not is_control and "identity" in folder.statistics["run"] and (folder.path / FINAL_MODEL).is_dir()
+    has_begun = bool(folder.statistics["run"].get("identity"))
+    return not is_control and has_begun and (folder.path / FINAL_MODEL).is_dir()
 
 
 def _describe_way_on(resolved: ResolvedConfig[Any], folder: RunFolder | SftFolder, deadline: Deadline | None) -> str:

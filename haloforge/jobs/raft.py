@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any
 from haloforge import config as schema
 from haloforge.config import RaftConfig, ResolvedConfig, recipe
 from haloforge.config.deadline import Deadline
-from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core import paths
 from haloforge.core.files import stop_on_disk_error
 from haloforge.core.launch import format_command, read_launch
@@ -54,7 +53,7 @@ def resolve_config(
 
     control_settings = schema.flatten(config.model_dump())
     stored = RunFolder(paths.resolve_output(config.raft.control_of)).read_config()
-    run_settings = EARLIER_VALUES | schema.flatten(stored) if stored else {}
+    run_settings = schema.flatten(stored or {})
 
     inherited = {}
     for key in recipe.KEYS:
@@ -119,7 +118,7 @@ def run_job(
         curriculum = prepared.make_curriculum(config, folder)
         num_cycles = curriculum.count_cycles(deadline)
         if forecast_s is not None or changes or not is_finished(folder, config, curriculum, num_cycles):
-            sheet.carry_over(folder.statistics["run"].get("seconds", {}))
+            sheet.carry_over(folder.statistics["run"]["seconds"])
             run_with_restarts(attempt, folder.path)
             folder.save_seconds(sheet)
             log.debug("the run's figures:\n%s", render(*report.format_details(folder.statistics)))
@@ -221,7 +220,7 @@ def _check_inputs(
         folder.load()
 
     with suggest_going_on(resolved, folder, deadline):
-        config, prepared = check_run(resolved.config, folder.statistics["run"].get("identity"))
+        config, prepared = check_run(resolved.config, folder.statistics["run"]["identity"])
     prepared = replace(prepared, set_keys=list_set_keys(resolved, folder))
     if fresh:
         folder.require_inputs_stay([*output_folder.list_named_paths(config), *prepared.start.folders])
@@ -242,7 +241,7 @@ def _compare_with_stored_run(folder: RunFolder, config: RaftConfig, prepared: Pr
     """
     from haloforge.jobs.preparation.own_verifier import try_own_verifier
 
-    if "identity" not in folder.statistics["run"]:
+    if not folder.statistics["run"]["identity"]:
         return Changes()
     _require_same_run(folder, config, prepared)
 
@@ -265,7 +264,7 @@ def _require_same_run(folder: RunFolder, config: RaftConfig, prepared: PreparedR
 
     # What follows may change, because the record of the measurements covers it.
     before[SCHEMAS_KEY] = identity.get(SCHEMAS_KEY)
-    if StoredTasks(folder.path).are_versions_of(prepared.training, prepared.measured_tasks):
+    if StoredTasks(folder).are_versions_of(prepared.training, prepared.measured_tasks):
         before["prompts_digest"] = identity["prompts_digest"]
     verifier = before["verifier"]
     if is_same_python_object(verifier["type"], config.verifier.type):

@@ -26,7 +26,6 @@ from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.statistics import uses_trainers_form
 from haloforge.run.loop.remeasuring import keep_provenance
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.update_planning import decide_update_size, keep_update_size
@@ -155,11 +154,13 @@ def _record_identity(
 ) -> None:
     """Store the run's identity and settings. Call it after the actors start, so that no refused setting is stored."""
     prepared.record_tasks(folder)
-    folder.statistics["run"] |= {"name": folder.path.name, "set_keys": prepared.set_keys}
+    run = folder.statistics["run"]
+    run["name"] = folder.path.name
+    run["set_keys"] = list(prepared.set_keys)
     folder.write_config(config.dump_for_folder())
     folder.write_json("versions.json", {**collect_versions(), "nodes": nodes})
     curriculum = prepared.make_curriculum(config, folder)
     curriculum.store_schedule()
-    folder.statistics["run"]["trainers_form"] = uses_trainers_form(curriculum.leader.statistics)
-    folder.statistics["run"]["identity"] = identity
+    run["trainers_form"] = curriculum.leader.statistics["run"]["trainers_form"]
+    run["identity"] = identity
     folder.save()

@@ -9,9 +9,10 @@ A step works on JSON and files, never on the classes of other packages, so it ne
 
 from __future__ import annotations
 
-from haloforge.migrations import mining, models, verdicts
+from haloforge.migrations import mining, models, runs, verdicts
 from haloforge.migrations.format import Format
 
+RUN = Format("a run folder", (runs.to_2,))
 SFT = Format("an SFT folder")
 MODEL = Format("a trained model", (models.to_2,))
 HISTORY = Format("a task history")

@@ -9,13 +9,12 @@ from typing import Any, TypedDict
 
 from haloforge.core.records import VIOLATION
 from haloforge.run.folders.statistics import (
-    CheckpointEntry,
     CycleEntry,
     HeldOutFigures,
+    Metric,
     Statistics,
     has_reward_function,
 )
-from haloforge.run.reports.intervals import Metric, find_test_interval, find_validation_interval
 from haloforge.run.reports.tables import STAGES
 from haloforge.run.reports.wording import COMPILE, choose_wording
 from haloforge.stats.interval import Interval
@@ -59,7 +58,7 @@ def list_held_out_curves(statistics: Statistics) -> dict[str, dict[str, list[Poi
     sampled_title = "sampled" if has_reward_function(statistics) else "pass@1"
     titles: dict[Metric, str] = {"greedy": "greedy", "pass_at_1": sampled_title}
     measured: list[tuple[float, HeldOutFigures]] = [(entry["cycle"], entry) for entry in statistics["cycles"]]
-    measured += [(_find_position(entry), entry) for entry in statistics["checkpoints"]]
+    measured += [(entry["position"], entry) for entry in statistics["checkpoints"]]
 
     sets: dict[str, dict[str, list[Point]]] = {}
     for position, entry in sorted(measured, key=lambda pair: pair[0]):
@@ -67,7 +66,7 @@ def list_held_out_curves(statistics: Statistics) -> dict[str, dict[str, list[Poi
             curves = sets.setdefault(name, {title: [] for title in titles.values()})
             for metric, title in titles.items():
                 if figures.get(metric) is not None:
-                    interval = find_test_interval(statistics, name, figures, metric)
+                    interval = figures["intervals"][metric]
                     curves[title].append(_make_point(position, figures[metric], interval))
     return sets
 
@@ -80,15 +79,10 @@ def _make_point(position: float, mean: float, interval: Interval | None = None) 
 def list_validation_curve(statistics: Statistics) -> list[Point]:
     """Return the rate of each checkpoint on the validation tasks."""
     return [
-        _make_point(_find_position(entry), entry["validation"], find_validation_interval(statistics, entry))
+        _make_point(entry["position"], entry["validation"], entry["intervals"]["validation"])
         for entry in statistics["checkpoints"]
         if "validation" in entry
     ]
-
-
-def _find_position(entry: CheckpointEntry) -> float:
-    """Return the checkpoint's position in cycles. Earlier releases stored none, so assume the cycle's middle."""
-    return entry.get("position", entry["cycle"] - 0.5)
 
 
 def list_training_curves(cycles: Sequence[CycleEntry]) -> dict[str, list[Point]]:

@@ -12,7 +12,6 @@ from haloforge.page.tasks import TaskRow, name_group
 from haloforge.run.folders.statistics import (
     Checkpoint,
     Statistics,
-    find_checkpoint_entry,
     get_split,
     has_reward_function,
 )
@@ -45,9 +44,7 @@ class Side(NamedTuple):
 
     def find_greedy(self) -> dict[TaskKey, int]:
         """Return the number of each held-out task's greedy answer."""
-        entry = find_checkpoint_entry(self.statistics, self.checkpoint)
-        has_cycle_files = entry is not None and entry.get("has_cycle_files")
-        return self.samples.find_greedy(Checkpoint(self.checkpoint.cycle) if has_cycle_files else self.checkpoint)
+        return self.samples.find_greedy(self.checkpoint)
 
     def get_task(self, sample: int) -> TaskRow:
         return self.samples.tasks.rows[self.samples.rows[sample].task]

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import io
 import json
 import os
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
+
+from haloforge.migrations.format import Files
 
 Stamp = tuple[int, int] | None
 
@@ -23,8 +26,10 @@ def read_stamp(file: Path) -> Stamp:
 class FollowedFile:
     """A growing JSONL file whose rows are each read once."""
 
-    def __init__(self, path: Path) -> None:
-        self.path = path
+    def __init__(self, files: Files, name: str) -> None:
+        self.path = files.folder / name
+        self._migrated = files.read(name) if name in files.changes else None
+        """The file's content, if a migration has changed it in memory."""
         self._end = 0
         self._last_line = b""
 
@@ -33,9 +38,9 @@ class FollowedFile:
 
         A row counts as read only when the next is requested, so a caller that stops at a row gets it again.
         """
-        if not self.path.exists():
+        if self._migrated is None and not self.path.exists():
             return
-        with self.path.open("rb") as file:
+        with self._open() as file:
             file.seek(self._end)
             for line in file:
                 try:
@@ -49,15 +54,18 @@ class FollowedFile:
                 self._last_line = line
 
     def read_at(self, offset: int) -> dict[str, Any]:
-        with self.path.open("rb") as file:
+        with self._open() as file:
             file.seek(offset)
             return json.loads(file.readline())
 
     def is_replaced(self) -> bool:
         """Whether the last row that was read is gone. A longer copy, such as rsync makes, counts as the same file."""
         try:
-            with self.path.open("rb", buffering=0) as file:
+            with self._open() as file:
                 file.seek(self._end - len(self._last_line))
                 return file.read(len(self._last_line)) != self._last_line
         except FileNotFoundError:
             return self._end > 0
+
+    def _open(self) -> IO[bytes]:
+        return self.path.open("rb") if self._migrated is None else io.BytesIO(self._migrated)

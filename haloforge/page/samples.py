@@ -12,11 +12,11 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from pathlib import Path
 from statistics import fmean
 from typing import Any, NamedTuple
 
 from haloforge.core.records import ENVIRONMENT_LOST, SCORED, TOO_MANY_CALLS, UNDECIDED, is_abstention
+from haloforge.migrations.format import Files
 from haloforge.page.following import FollowedFile, Stamp, read_stamp
 from haloforge.page.tasks import TaskIndex
 from haloforge.run.folders.statistics import Checkpoint
@@ -108,14 +108,12 @@ def _get_program(verdict: dict[str, Any]) -> str:
 class SampleIndex:
     """Reads each row of a run folder once."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, files: Files) -> None:
         self.rows: list[SampleRow] = []
         self.abstentions: set[int] = set()
         """The numbers of the samples that the user's own reward has declined to judge."""
         self.tasks = TaskIndex()
-        self.all_have_checks = False
-        """The fallback for older folders, which do not record `has_checks` for each task."""
-        self._folder = folder
+        self._files = files
         self._sheets: dict[tuple[int, bool, int], _Sheet] = {}
         self._places: list[tuple[FollowedFile, int]] = []
         self._rewards: dict[tuple[int, int], list[float]] = {}
@@ -131,16 +129,17 @@ class SampleIndex:
 
     def look_for_changes(self) -> bool:
         """Mark the files that have grown. Returns False if rows already read are gone, so the index must be rebuilt."""
-        names = os.listdir(self._folder) if self._folder.is_dir() else []
-        for name in names:
+        folder = self._files.folder
+        names = os.listdir(folder) if folder.is_dir() else []
+        for name in (*names, *self._files.changes):
             match = _VERDICTS_FILE.fullmatch(name)
             if not match:
                 continue
             cycle, held_out, update = match.groups()
             key = (int(cycle), bool(held_out), int(update or 0))
             if key not in self._sheets:
-                samples = FollowedFile(self._folder / name.replace("verified", "samples"))
-                self._sheets[key] = _Sheet(*key, samples, FollowedFile(self._folder / name))
+                samples = FollowedFile(self._files, name.replace("verified", "samples"))
+                self._sheets[key] = _Sheet(*key, samples, FollowedFile(self._files, name))
 
         for sheet in self._sheets.values():
             stamps = (read_stamp(sheet.samples.path), read_stamp(sheet.verdicts.path))
@@ -198,7 +197,7 @@ class SampleIndex:
             generated = sheet.by_id[row["id"]]
             task = self.tasks.rows[generated[0]]
             language = sys.intern(str(row["metadata"].get("language") or task.language))
-            solved = _decide_solved(row, self.all_have_checks if task.has_checks is None else task.has_checks)
+            solved = _decide_solved(row, bool(task.has_checks))
             if is_abstention(row["status"], row.get("trust")):
                 self.abstentions.add(len(self.rows))
             sheet.numbers.append(len(self.rows))

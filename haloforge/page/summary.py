@@ -12,7 +12,7 @@ from haloforge.core.strict_yaml import format_yaml
 from haloforge.page import curves
 from haloforge.page.findings import NO_GAIN, NOT_MEASURED, TOO_EARLY, Finding, Side, compare_sides
 from haloforge.page.samples import SampleIndex
-from haloforge.page.tasks import HELD_OUT_GROUP
+from haloforge.page.tasks import name_group
 from haloforge.run.folders.statistics import (
     REWARD,
     Checkpoint,
@@ -63,7 +63,7 @@ def summarise_run(statistics: Statistics, config: dict[str, Any], samples: Sampl
     }
 
 
-def list_criteria(statistics: Statistics) -> set[str]:
+def _list_criteria(statistics: Statistics) -> set[str]:
     """Return the criteria for solving a task that the run has recorded so far: passed, compiled, mixed."""
     # A cycle records one for its training samples, and one for each held-out set.
     measurements: list[Any] = []
@@ -99,16 +99,11 @@ def _compare_with_start(statistics: Statistics, samples: SampleIndex, held_out_s
         reason = f"the selected model is tested when the run ends. {_describe_validation(statistics)}"
         return Finding(TOO_EARLY, reason.strip())
 
-    # Without excerpts, the folder does not record each task's set. Then no set is selected, so all tasks count.
+    # If no task is known to be from a test set, no set is selected, so all tasks count.
     selecting_set = get_split(statistics)["validation_set"]
-    tasks = samples.tasks.rows
-    knows_sets = bool(tasks) and all(task.group != HELD_OUT_GROUP for task in tasks)
-    if held_out_set:
-        sets = [held_out_set]
-    elif knows_sets:
-        sets = [name for name in start["eval"] if name != selecting_set]
-    else:
-        sets = []
+    groups = {task.group for task in samples.tasks.rows}
+    test_sets = [name for name in start["eval"] if name != selecting_set and name_group(name) in groups]
+    sets = [held_out_set] if held_out_set else test_sets
 
     before = Side(statistics, samples, Checkpoint(0), "before training")
     after = Side(statistics, samples, best, best.moment)
@@ -181,5 +176,5 @@ def _list_notes(statistics: Statistics) -> Iterator[str]:
     for change in describe_reward_changes(statistics):
         yield f"{change.capitalize()}."
 
-    if list_criteria(statistics) - {"passed", REWARD}:
+    if _list_criteria(statistics) - {"passed", REWARD}:
         yield "For tasks without tests, the figures only say how many programs compile."

@@ -1,11 +1,11 @@
-"""Numbers a run's tasks, which are read from its excerpts, or from its samples if the folder has none."""
+"""Numbers a run's tasks, which are read from its excerpts, or from its samples while a copy lacks those."""
 
 from __future__ import annotations
 
 import zlib
-from pathlib import Path
 from typing import Any, NamedTuple
 
+from haloforge.migrations.format import Files
 from haloforge.page.following import FollowedFile
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 
@@ -24,7 +24,7 @@ class TaskRow(NamedTuple):
     kind: str
     language: str
     has_checks: bool | None
-    """None if the run folder does not record it."""
+    """None if the task has no excerpt."""
     checksum: int
     """The prompt's checksum, because two runs may use one id for different tasks."""
 
@@ -41,8 +41,8 @@ class TaskIndex:
         self._numbers: dict[tuple[str, bool], int] = {}
         self._places: list[tuple[FollowedFile, int]] = []
 
-    def read_excerpts(self, folder: Path) -> None:
-        file = FollowedFile(folder / EXCERPTS_FILE)
+    def read_excerpts(self, files: Files) -> None:
+        file = FollowedFile(files, EXCERPTS_FILE)
         for offset, row in file.read_new():
             self._add(row["id"], name_group(row["held_out"]), row, (file, offset))
 

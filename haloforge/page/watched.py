@@ -14,14 +14,15 @@ import yaml
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.launch import format_command
-from haloforge.core.secrecy import hide_secrets, note_secrets
+from haloforge.core.secrecy import hide_secrets
 from haloforge.page.following import Stamp, read_stamp
 from haloforge.page.samples import MAX_SAMPLES, SampleIndex
-from haloforge.page.summary import list_criteria, summarise_run
+from haloforge.page.summary import summarise_run
 from haloforge.page.tasks import TaskIndex
 from haloforge.progress.listeners import PROGRESS_FILE
 from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
+from haloforge.run.folders.statistics import make_statistics
 from haloforge.run.folders.stopping import can_stop_here, find_driver, format_stop_command
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 from haloforge.run.reports.report import explain_dead_end
@@ -64,7 +65,8 @@ class WatchedRun:
         """A version number that increases whenever `summary` is rebuilt."""
         self._now = _WAITING
         self._excerpts: Stamp = None
-        self._start_over()
+        self._is_read = False
+        self._start_over(RunFolder(folder))
 
     @property
     def indexes(self) -> dict[str, SampleIndex | TaskIndex]:
@@ -78,11 +80,13 @@ class WatchedRun:
         """Check the folder for changes, and read until `samples` samples are known."""
         try:
             excerpts = read_stamp(self.folder / EXCERPTS_FILE)
-            if excerpts != self._excerpts or not self.samples.look_for_changes():
-                self._start_over()
-                self.samples.tasks.read_excerpts(self.folder)
+            if not self._is_read or excerpts != self._excerpts or not self.samples.look_for_changes():
+                run = RunFolder.read(self.folder)
+                self._start_over(run)
+                self.samples.tasks.read_excerpts(run.files)
                 self.samples.look_for_changes()
                 self._excerpts = excerpts
+                self._is_read = True
             self._now = describe_status(self._read_status()) if is_run_folder(self.folder) else _WAITING
             self.samples.read_until(samples)
         except (OSError, ValueError, LookupError, TypeError, AttributeError, yaml.YAMLError, BadInput) as e:
@@ -99,13 +103,12 @@ class WatchedRun:
         finding = self.summary["finding"]
         return hide_secrets(f"{finding['word']}: {finding['reason']} {self.name}: {self._now.headline}.")
 
-    def _start_over(self) -> None:
+    def _start_over(self, run: RunFolder) -> None:
         self.reading += 1
         self.edition += 1
-        self.samples = SampleIndex(self.folder)
-        self.statistics = RunFolder(self.folder).statistics
+        self.samples = SampleIndex(run.files)
+        self.statistics = make_statistics()
         self.summary = summarise_run(self.statistics, {}, self.samples)
-        self._excerpts = None
         self._status: RunStatus | None = None
         self._last_stamps: object = None
 
@@ -117,9 +120,7 @@ class WatchedRun:
         if self._status is None or self._last_stamps != (stamps, held_out_stamps):
             self._status = read_status(self.folder, count_rows=False)
             self.statistics = statistics = self._status.statistics
-            self.samples.all_have_checks = list_criteria(statistics) == {"passed"}
             config = RunFolder(self.folder).read_config() or {}
-            note_secrets(config)  # earlier releases stored secrets in the config
             self.summary = summarise_run(statistics, config, self.samples)
             self.edition += 1
             self._last_stamps = (stamps, self.samples.get_held_out_stamps(self.summary["measured"]))

@@ -11,7 +11,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import Task
 from haloforge.core.sealing import seal_secrets
 from haloforge.judge.code_digest import digest_tools_code
-from haloforge.judge.provenance import UNRECORDED, Changes, Provenance, digest_values
+from haloforge.judge.provenance import Changes, Provenance, digest_values
 from haloforge.judge.tasks.prompts import format_placeless_row
 from haloforge.judge.tools import built_in
 from haloforge.judge.verifiers.describing import describe_judging
@@ -41,9 +41,8 @@ def describe_measurement(
 
 def find_changed_scoring(config: RaftConfig, stored: Provenance) -> Changes:
     """Return whether new answers would get another reward or judge than those of a stored measurement."""
-    if stored.judge == UNRECORDED:
-        return Changes({"judge": []})
     current = describe_judging(config.verifier.type, build_verifier_arguments(config), (), Path(config.output_dir))
+    stored = replace(stored, reward=stored.reward or current.reward)
     return stored.find_changes(replace(stored, reward=current.reward, judge=current.judge))
 
 

@@ -73,11 +73,6 @@ def _estimate_within(outcomes: Collection[Outcome], score_range: Interval | None
     return Estimate(mean, _compute_interval(mean, variance, sizes, score_range))
 
 
-def bound_rate(rate: float, group_sizes: Collection[int]) -> Interval:
-    """Return the interval of a rate whose outcomes were not kept, as if each group was solved or failed as a whole."""
-    return _compute_interval(rate, rate * (1 - rate), group_sizes, RATE_RANGE)
-
-
 def _compute_interval(mean: float, variance: float, group_sizes: Collection[int], score_range: Interval) -> Interval:
     lowest, highest = score_range
     room_below = mean - lowest

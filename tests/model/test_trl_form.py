@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
+from haloforge import migrations
 from haloforge.config import RaftConfig, load
 from haloforge.core.errors import BadInput
 from haloforge.core.records import SampleRequest
@@ -20,7 +21,6 @@ from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers.functions import make_verifier_class
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.upgrading import upgrade_statistics
 from haloforge.run.loop.run import RaftRun
 from tests.support.tiny_models import build_model
 
@@ -120,8 +120,8 @@ def call_in_haloforge(model, task, sampled, stored_run):
     sample = codec.decode(encoded, None, SimpleNamespace(outputs=[output]))
 
     folder = RunFolder(Path(model))
-    folder.statistics["run"] |= {"base": model, **stored_run}
-    upgrade_statistics(folder)
+    stored = {"run": {"base": model, **stored_run}, "best_cycle": None, "cycles": []}
+    folder.statistics = migrations.RUN.upgrade(stored, Path(model) / "raft_statistics.json")
     answer = RaftRun(RaftConfig(), folder, {}, {}, None, None, None).rollout_runner.make_scored_answer(sample, task)
 
     calls = []

@@ -9,7 +9,7 @@ import pytest
 
 from benchmarks.bench_statistics import Model, TaskSet, measure_row
 from haloforge.stats.comparison import compare_outcomes
-from haloforge.stats.interval import bound_rate, estimate_mean
+from haloforge.stats.interval import estimate_mean
 from haloforge.stats.outcomes import Outcome, make_outcomes
 
 
@@ -43,7 +43,6 @@ def test_every_true_rate_is_covered_also_near_0_and_1(tasks):
 def test_groups_that_are_solved_as_a_whole_count_as_one_task_each():
     of_ten_tasks = find_interval([1] * 4 + [0] * 6)
     assert find_interval([1] * 20 + [0] * 30, group_size=5) == pytest.approx(of_ten_tasks)
-    assert bound_rate(0.4, [5] * 10) == pytest.approx(of_ten_tasks)
 
 
 def test_rewards_beyond_0_and_1_have_an_interval_in_their_own_unit():

@@ -13,11 +13,10 @@ from typing import Any
 from haloforge.config import RaftConfig, select_identity
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.files import RowFile
 from haloforge.core.records import ProjectForm, Task, TrainingExample
 from haloforge.data.history import HISTORY_FILE, Role, TaskHistory, convert_row
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
-from haloforge.jobs.preparation.ancestors import name_trained_start, read_history
+from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.jobs.preparation.commits import pin_data_sets
 from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks
 from haloforge.jobs.preparation.lengths import check_lengths, fit_answer_length
@@ -39,7 +38,7 @@ from haloforge.jobs.preparation.tasks import (
 )
 from haloforge.jobs.preparation.tools import offer_tools, require_tool_format, use_environment_reward
 from haloforge.judge.languages.sql.verifier import SqlVerifier
-from haloforge.judge.provenance import UNRECORDED, Changes, Provenance
+from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row, name_function
 from haloforge.judge.verifiers import check_ready, get_verifier, kind_of
@@ -144,13 +143,13 @@ class PreparedRun:
     def record_tasks(self, folder: RunFolder) -> None:
         """Put the split into the statistics, and any new tasks into the history. The caller saves the statistics."""
         run = folder.statistics["run"]
-        run |= {"split": self.split, **name_trained_start(self.start, self.history)}
-        if self.left_out:
-            run["left_out"] = self.left_out
-        if self.unjudged or "unjudged" in run:
-            run["unjudged"] = self.unjudged
+        run["split"] = self.split
+        run["unjudged"] = self.unjudged
+        run["left_out"] = self.left_out or run["left_out"]
+        if self.history or self.start.adapter_dir:
+            run["start"] = str(self.start.folders[-1])
 
-        has_history = "identity" in run and (folder.path / HISTORY_FILE).exists()
+        has_history = run["identity"] and (folder.path / HISTORY_FILE).exists()
         if not (has_history and self.matches_stored_tasks(run["identity"])):
             history = TaskHistory.read(folder.path) if has_history else TaskHistory(dict(self.history.entries))
             history.add_tasks(self.as_read)
@@ -170,21 +169,16 @@ class PreparedRun:
 
     def find_changes(self, folder: RunFolder, current: Provenance) -> Changes:
         """Return what has changed since the folder's measurements were made."""
-        if "provenance" not in folder.statistics["run"]:
+        record = folder.statistics["run"]["provenance"]
+        if not record:
             return Changes()
 
-        stored = get_provenance(folder.statistics)
-        if stored.judge == UNRECORDED:
-            # Releases up to 0.6.0 kept no record. All their verdicts are outdated, whatever else is.
-            has_same_prompts = StoredTasks(folder.path).have_prompts_of(self.every_task)
-            has_same_code = stored.reward.get("code") == current.reward.get("code")
-            stored = replace(
-                current,
-                prompts=current.prompts if has_same_prompts else UNRECORDED,
-                tools=stored.tools,
-                reward=current.reward if has_same_code else stored.reward,
-                judge=UNRECORDED,
-            )
+        # A part that the record lacks does not count as changed. The excerpts can still tell about the prompts.
+        stored = Provenance.from_json(current.to_json() | record)
+        if "tasks" not in record and stored.reward.get("code") == current.reward.get("code"):
+            stored = replace(stored, reward=current.reward)
+        if "prompts" not in record and not StoredTasks(folder).have_prompts_of(self.every_task):
+            stored = replace(stored, prompts="")
         return stored.find_changes(current)
 
     def matches_stored_tasks(self, stored_identity: Mapping[str, Any]) -> bool:
@@ -322,7 +316,7 @@ def _find_unjudged(tasks: Sequence[Task], config: RaftConfig, resumed: Path) -> 
     """
     statistics = RunFolder.read(resumed).statistics
     has_new_judge = "judge" in find_changed_scoring(config, get_provenance(statistics))
-    accepted_before = StoredTasks(resumed).ids if has_new_judge else statistics["run"].get("unjudged", ())
+    accepted_before = StoredTasks(RunFolder.read(resumed)).ids if has_new_judge else statistics["run"]["unjudged"]
     suspects = [task for task in tasks if task.id in accepted_before]
     if not suspects:
         return {}
@@ -351,7 +345,8 @@ def _drop_unverifiable(prepared: PreparedRun, config: RaftConfig, bad: BadRows) 
 
 def _read_split(folder: Path | None) -> Split | None:
     """Read the stored split: a resumed run keeps its own, and a control run uses the real run's."""
-    return RunFolder.read(folder).statistics["run"].get("split") if folder else None
+    run = RunFolder.read(folder).statistics["run"] if folder else None
+    return run["split"] if run and run["identity"] else None
 
 
 def _drop_leaks(prepared: PreparedRun, stored_identity: Mapping[str, Any]) -> PreparedRun:
@@ -390,7 +385,7 @@ def drop_unusable_queries(
 
     initial_ids: set[str] = set()
     if resumed:
-        excerpts = RowFile(resumed / EXCERPTS_FILE).read()
+        excerpts = RunFolder.read(resumed).find_rows(EXCERPTS_FILE).read()
         initial_ids = {row["id"] for row in excerpts if not row["held_out"]}
     copies = config.verifier.args.get("copies", True) and not initial_ids
     verifier = SqlVerifier(copies=copies, memory_mb=config.limits.memory_mb, allow_weak=config.allow_weak)

@@ -10,22 +10,21 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from pathlib import Path
 
-from haloforge.core.files import RowFile
 from haloforge.core.records import Task
 from haloforge.judge.languages.sql.prompting import SCHEMA_HEAD
+from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 
 _GENERATED_ID = re.compile(r"[0-9a-f]{16}")
 
 
 class StoredTasks:
-    def __init__(self, run: Path) -> None:
+    def __init__(self, run: RunFolder) -> None:
         self._training: dict[str, str] = {}
         """Id → prompt."""
         self._held_out: dict[str, str] = {}
-        for row in RowFile(run / EXCERPTS_FILE).read():
+        for row in run.find_rows(EXCERPTS_FILE).read():
             prompts = self._held_out if row["held_out"] else self._training
             prompts[row["id"]] = row["prompt"]
 

@@ -28,7 +28,7 @@ from haloforge.judge.importers.sources.sources import find_source
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, read_prompts, refuse_evaluation_data
 from haloforge.judge.verifiers.registry import choose_unread
-from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
+from haloforge.run.folders.run import TEST_SET, VALIDATION_SET, RunFolder
 from haloforge.run.folders.statistics import Split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 from haloforge.run.verifier_settings import build_verifier_arguments
@@ -117,7 +117,7 @@ def read_all_tasks(config: RaftConfig, stored_identity: Mapping[str, Any], bad: 
     if not stored_identity:
         return Tasks(demo, tasks, named_sets)
 
-    stored = StoredTasks(paths.resolve_output(config.output_dir))
+    stored = StoredTasks(RunFolder.read(paths.resolve_output(config.output_dir)))
     named_sets = {name: stored.restore_ids(members, is_held_out=True) for name, members in named_sets.items()}
     return Tasks(demo, stored.restore_ids(tasks), named_sets)
 

@@ -24,9 +24,6 @@ from haloforge.run.verifier_settings import build_verifier_arguments
 
 log = logging.getLogger("haloforge")
 
-EARLIER_HOLDOUT = 0.05
-"""The first releases stored this default, so a run can have it although its user never set it."""
-
 
 def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
     """Log a warning for each setting that was changed but has no effect in this run."""
@@ -41,8 +38,7 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
     keeps_only_passes = is_built_in and not raft.partial_credit and any(task.has_checks for task in tasks)
 
     # Each rule is (whether it applies, the keys that then have no effect, the end of the warning).
-    warn_of_idle_settings(
-        config,
+    rules: tuple[Rule, ...] = (
         *list_training_rules(config),
         *_list_verifier_rules(config),
         (
@@ -70,7 +66,7 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
         (not config.episodes.has_tools, "episodes", "without --tools or --environment"),
         (config.generation.temperature_start, "generation.temperature", "beside temperature_start and temperature_end"),
         (config.hardware.attn_implementation, "model.attn_implementation", "beside hardware.attn_implementation"),
-        (has_named_tests and evaluation.holdout != EARLIER_HOLDOUT, "evaluation.holdout", "beside evaluation.prompts"),
+        (has_named_tests, "evaluation.holdout", "beside evaluation.prompts"),
         (prepared.split["validation_set"], "evaluation.validation_share", "beside a named validation set"),
         (not prepared.validation, "early_stopping", "without validation tasks"),
         (evaluation.samples == 0, "evaluation.base_temperatures", "with evaluation.samples: 0"),
@@ -89,6 +85,10 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
             "on prompts with tests",
         ),
     )
+    if prepared.set_keys:  # a resumed run has values that its user never set
+        set_names = {name for key in prepared.set_keys for name in (key, key.partition(".")[0])}
+        rules = tuple((applies, " ".join(set_names.intersection(keys.split())), why) for applies, keys, why in rules)
+    warn_of_idle_settings(config, *rules)
 
 
 def _list_verifier_rules(config: RaftConfig) -> Iterator[Rule]:

@@ -28,8 +28,9 @@ export function makeAnswer(texts, solved, { facts, beside = texts }) {
   ];
 }
 
-export function makeTests({ hasChecks }, { cases, case_count: count, parts }) {
-  if (hasChecks === null) return make("p", { class: "soft" }, "The run's folder does not have the tests of this task.");
+export function makeTests({ hasChecks }, { cases = [], case_count: count = 0, parts = [] }) {
+  const lacksTests = hasChecks !== false && count === 0 && parts.length === 0;
+  if (lacksTests) return make("p", { class: "soft" }, "The run's folder does not have the tests of this task.");
   const makeRow = (tag, texts) =>
     make(
       "tr",

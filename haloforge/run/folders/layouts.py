@@ -11,7 +11,9 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from haloforge import migrations
 from haloforge.core.ownership import has_content, is_json_with
+from haloforge.migrations.format import Format
 
 LOCK_FILE = ".lock"
 EARLIER_REWARDS_FOLDER = "earlier_rewards"
@@ -33,6 +35,8 @@ class Layout:
     """A file that is created with the lock. Until the record exists, these two show which command owns the folder."""
     names: tuple[str, ...]
     """All other entries, as shell patterns."""
+    format: Format | None = None
+    """The format that the record's number stands for, if the folder stores settings."""
 
     def owns(self, folder: Path) -> bool:
         """Whether the folder belongs to this command, in any release."""
@@ -86,6 +90,7 @@ RAFT = Layout(
         "random",  # the adapter with which the weight sync is checked
         ".removed",
     ),
+    format=migrations.RUN,
 )
 SFT = Layout(
     command="sft train",
@@ -93,6 +98,7 @@ SFT = Layout(
     record_key="schema",
     first_file="sft.log",
     names=(*_TRAINING_NAMES, "checkpoint-[0-9]*"),
+    format=migrations.SFT,
 )
 BENCHMARK_SAMPLES = Layout(
     command="benchmark",

@@ -20,9 +20,7 @@ import yaml
 
 from haloforge import config as schema
 from haloforge.config import Block, ConfigLayer, RaftConfig, ResolvedConfig, SftConfig
-from haloforge.config.former_keys import upgrade_stored_settings
 from haloforge.config.other_names import read_environment
-from haloforge.config.raft import EARLIER_VALUES
 from haloforge.core import files, paths
 from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput
@@ -31,7 +29,8 @@ from haloforge.core.launch import suggest_upload
 from haloforge.core.ownership import choose_backup_path, refuse_foreign
 from haloforge.core.sealing import seal_secrets
 from haloforge.core.strict_yaml import format_yaml
-from haloforge.run.folders.layouts import LOCK_FILE, Layout, find_owner
+from haloforge.migrations.format import Files, Record
+from haloforge.run.folders.layouts import LAYOUTS, LOCK_FILE, Layout, find_owner
 
 log = logging.getLogger("haloforge")
 
@@ -50,9 +49,6 @@ DECIDED_KEYS = (
     "generation.project_form",
 )
 """The keys whose `auto` is resolved only once, for the devices and the model that a run begins with."""
-DEMO_CONFIG = "demo.yaml"
-EARLIER_DEMO_VALUES = {"raft.samples_per_prompt": 4, "training.learning_rate": 1e-3}
-"""The demo config's values in version 0.1.0 that have since changed. Runs of that version resume with them."""
 TASK_DIGESTS = {"prompts_digest": "tasks", "data_digest": "rows", "tools_digest": "tools"}
 """The keys of an identity that stand for what is trained on, with their names in messages."""
 STORED_SOURCE = "run folder"
@@ -111,6 +107,7 @@ class OutputFolder:
                 f"cannot write {ROOM_BYTES >> 20} MiB to the output folder {self.path}: {e.strerror}; {remedy} another "
                 "output_dir (--output)"
             ) from e
+        self.migrate()
         self.load()
 
     def require_own(self, fresh: bool = False) -> None:
@@ -151,6 +148,9 @@ class OutputFolder:
                     f"--fresh would move {given} aside with the earlier run, but this command reads it; choose "
                     "another --output, or use a copy that lies elsewhere"
                 )
+
+    def migrate(self) -> None:
+        """Store the folder in today's format. Only `open` calls it, because it needs the lock."""
 
     def load(self) -> None:
         """Read the stored statistics. Subclasses whose folders have statistics override this."""
@@ -214,26 +214,43 @@ class OutputFolder:
                 files.write_text(self.path / f".{name}.spare", text)
             files.write_text(self.path / name, text)
 
-    def read_text(self, name: str) -> str:
-        """Read a file, or its backup copy if the file is truncated."""
-        text = (self.path / name).read_bytes()
+    def find_whole_file(self, name: str) -> Path:
+        """Return a file, or its backup copy if the file is truncated."""
+        file = self.path / name
         backup = self.path / f".{name}.spare"
-        backup_text = backup.read_bytes() if backup.exists() else text
-        is_prefix_of_backup = backup_text.startswith(text.rstrip(b"\0"))
-        return (backup_text if is_prefix_of_backup else text).decode()
+        if not backup.exists():
+            return file
+
+        text = file.read_bytes()
+        backup_text = backup.read_bytes()
+        is_truncated = text != backup_text and backup_text.startswith(text.rstrip(b"\0"))
+        return backup if is_truncated else file
+
+    def read_record(self) -> tuple[Record, Files]:
+        """Return the statistics of the command that owns the folder, and its files, in today's format.
+
+        Raises:
+            BadInput: the folder has a newer format.
+        """
+        for layout in LAYOUTS:
+            if layout.format and (self.path / layout.record).is_file() and layout.owns(self.path):
+                return layout.format.read(self.find_whole_file(layout.record))
+        return {}, Files(self.path)
 
     def read_config(self) -> dict[str, Any] | None:
         """The resolved config that this run was started with, or None in a new folder."""
         file = self.path / CONFIG_FILE
         if not file.is_file():
             return None
+
+        _, stored_files = self.read_record()
         try:
-            stored = yaml.safe_load(self.read_text(CONFIG_FILE)) or {}
+            stored = yaml.safe_load(stored_files.read(self.find_whole_file(CONFIG_FILE).name)) or {}
         except (yaml.YAMLError, ValueError):
             stored = None
         if not isinstance(stored, dict):
             raise BadInput(f"{file} is not the settings of a haloforge run; choose another --output, or move it away")
-        return upgrade_stored_settings(stored)
+        return stored
 
     def write_config(self, config: dict[str, Any]) -> None:
         self.write_text(CONFIG_FILE, format_yaml(seal_secrets(config, keep=True)))
@@ -314,27 +331,20 @@ def resolve_config(
     if stored is not None:
         if set(stored) - set(kind.model_fields):
             raise BadInput(f"{folder.path} holds the results of another command; choose another --output")
-        run_values = _read_earlier_values(kind, stored) | schema.find_changed_values(kind, stored)
+        run_values = schema.find_changed_values(kind, stored)
         layers = [ConfigLayer(layer.source, _drop_decided_autos(layer.values, run_values)) for layer in layers]
-        if config_name and Path(config_name).name == DEMO_CONFIG:
-            layers[0] = ConfigLayer(layers[0].source, _drop_new_demo_values(layers[0].values, schema.flatten(stored)))
+        if file:
+            layers[0] = ConfigLayer(layers[0].source, _drop_kept_keys(layers[0].values, file, folder))
         layers.insert(0, ConfigLayer(f"{STORED_SOURCE} {folder.path}", run_values))
         resolved = schema.resolve(kind, layers)
     return replace(resolved, file=file)
 
 
-def _read_earlier_values(kind: type[Block], stored: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the former behaviour for each key of EARLIER_VALUES that did not exist when the run was started."""
-    stored_values = schema.flatten(stored)
-    keys = schema.list_keys(kind)
-    return {key: value for key, value in EARLIER_VALUES.items() if key in keys and key not in stored_values}
-
-
-def _drop_new_demo_values(values: Mapping[str, Any], stored: Mapping[str, Any]) -> dict[str, Any]:
-    """Drop the demo's current values for a run that was started with the earlier ones."""
-    return {
-        key: value for key, value in values.items() if key not in stored or EARLIER_DEMO_VALUES.get(key) != stored[key]
-    }
+def _drop_kept_keys(values: Mapping[str, Any], file: Path, folder: OutputFolder) -> dict[str, Any]:
+    """Drop the values that a shipped config has changed since the run began with it (`RunRecord.kept_despite`)."""
+    statistics, _ = folder.read_record()
+    kept_keys = statistics.get("run", {}).get("kept_despite", {}).get(file.name, ())
+    return {key: value for key, value in values.items() if key not in kept_keys}
 
 
 def _drop_decided_autos(values: Mapping[str, Any], run_values: Mapping[str, Any]) -> dict[str, Any]:

@@ -10,18 +10,19 @@ statistics.py defines what is stored.
 from __future__ import annotations
 
 import dataclasses
-import json
 import logging
 import shutil
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
+from haloforge import migrations
 from haloforge.core.files import RowFile
 from haloforge.core.fingerprints import fingerprint
 from haloforge.core.ownership import has_content
 from haloforge.core.records import Episode, ImageFile, Sample, Seen, VerifyResult
+from haloforge.migrations.format import Files
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders import layouts
 from haloforge.run.folders.output import CONFIG_FILE, OutputFolder
@@ -30,11 +31,10 @@ from haloforge.run.folders.statistics import (
     CycleEntry,
     Statistics,
     UpdateEntry,
-    find_checkpoint_entry,
     get_best,
     is_dropped,
+    make_statistics,
 )
-from haloforge.run.folders.upgrading import upgrade_files, upgrade_statistics, upgrade_update
 
 log = logging.getLogger("haloforge")
 
@@ -58,6 +58,17 @@ TEST_SET = "heldout"
 """The name of a test set that the user has not named."""
 
 
+class _MigratedRows(RowFile):
+    """A file that a migration has changed in memory. Only a reader meets one, because `open` stores the changes."""
+
+    def __init__(self, files: Files, name: str) -> None:
+        super().__init__(files.folder / name)
+        self._files = files
+
+    def read(self) -> Iterator[dict[str, Any]]:
+        return iter(self._files.read_rows(self.path.name))
+
+
 class RunFolder(OutputFolder):
     """All reading and writing of one run's folder."""
 
@@ -66,14 +77,9 @@ class RunFolder(OutputFolder):
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)
-        self.statistics: Statistics = {
-            "schema": 1,
-            "run": {},
-            "best_cycle": None,
-            "cycles": [],
-            "checkpoints": [],
-            "rollbacks": [],
-        }
+        self.statistics = make_statistics()
+        self.files = Files(path)
+        """The folder's files in today's format. Those that a migration changes are in memory until it is opened."""
 
     @classmethod
     def read(cls, path: Path) -> RunFolder:
@@ -85,12 +91,15 @@ class RunFolder(OutputFolder):
     def load(self) -> None:
         """Read the stored statistics, if there are any."""
         if (self.path / STATISTICS_FILE).exists():
-            self.statistics = json.loads(self.read_text(STATISTICS_FILE))
-            upgrade_statistics(self)
+            statistics, self.files = migrations.RUN.read(self.find_whole_file(STATISTICS_FILE))
+            self.statistics = cast(Statistics, statistics)
 
-    def open(self) -> None:
-        super().open()
-        upgrade_files(self)
+    def migrate(self) -> None:
+        if (self.path / STATISTICS_FILE).exists():
+            whole_file = self.find_whole_file(STATISTICS_FILE)
+            if whole_file.name != STATISTICS_FILE:
+                self.write_text(STATISTICS_FILE, whole_file.read_text(encoding="utf-8"))
+            migrations.RUN.migrate(self.path / STATISTICS_FILE)
 
     def list_foreign_entries(self) -> list[Path]:
         """Also lists a `final_model` that somebody has put in place of the run's symlink."""
@@ -110,10 +119,13 @@ class RunFolder(OutputFolder):
         if run.best.cycle:
             original = run.locate(run.best)
             return original.is_dir() and fingerprint(model) == fingerprint(original)
-        return fingerprint(model) in run.statistics["run"].get("identity", {}).get("start_digest", "").split()
+        return fingerprint(model) in run.statistics["run"]["identity"].get("start_digest", "").split()
 
     def rows(self, cycle: int, name: str) -> RowFile:
-        return RowFile(self.path / f"cycle_{cycle}_{name}.jsonl")
+        return self.find_rows(f"cycle_{cycle}_{name}.jsonl")
+
+    def find_rows(self, name: str) -> RowFile:
+        return _MigratedRows(self.files, name) if name in self.files.changes else RowFile(self.path / name)
 
     def cycle(self, number: int) -> CycleEntry:
         """Return a cycle's statistics entry, creating it if needed. Call `save()` after changing it."""
@@ -198,11 +210,8 @@ class RunFolder(OutputFolder):
 
     def evaluation_rows(self, checkpoint: Checkpoint) -> list[RowFile]:
         """The files of a checkpoint's held-out samples and verdicts."""
-        cycle, update = checkpoint
-        entry = find_checkpoint_entry(self.statistics, checkpoint)
-        has_cycle_files = entry is not None and entry.get("has_cycle_files")
-        suffix = f"_at_{update}" if update and not has_cycle_files else ""
-        return [self.rows(cycle, name + suffix) for name in EVALUATION_FILES]
+        suffix = f"_at_{checkpoint.update}" if checkpoint.update else ""
+        return [self.rows(checkpoint.cycle, name + suffix) for name in EVALUATION_FILES]
 
     def validation_rows(self, checkpoint: Checkpoint) -> list[RowFile]:
         suffix = f"_at_{checkpoint.update}" if checkpoint.update else ""
@@ -218,14 +227,14 @@ class RunFolder(OutputFolder):
     @property
     def is_unfinished(self) -> bool:
         """Whether the same command has work left: a cycle, or the test of the selected model."""
-        return self.is_mid_cycle or self.statistics["run"].get("is_open", False)
+        return self.is_mid_cycle or self.statistics["run"]["is_open"]
 
     def scaled_adapter(self, cycle: int, whole: Path) -> Path:
         """The folder for an adapter's scaled copy, used for exploration. It is removed with the updates' adapters."""
         return self.path / f"cycle_{cycle}_update_scaled_{whole.name}"
 
     def read_updates(self, cycles: Iterable[int]) -> list[UpdateEntry]:
-        return [upgrade_update(row) for cycle in cycles for row in self.rows(cycle, "updates").read()]
+        return [cast(UpdateEntry, row) for cycle in cycles for row in self.rows(cycle, "updates").read()]
 
     def remove_update_adapters(self, cycle: int) -> None:
         for folder in self.path.glob(f"cycle_{cycle}_update_*"):

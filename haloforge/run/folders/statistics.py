@@ -1,6 +1,6 @@
 """What raft_statistics.json and cycle_N_updates.jsonl hold, key by key.
 
-Stored keys keep the words of format 1: `swap` is the weight sync, `proof` its check, `help` the few-shot context and
+Some stored keys have words of their own: `swap` is the weight sync, `proof` its check, `help` the few-shot context and
 `openings` are prefills. `clear_loss` is a significant regression, and `undone` a rollback.
 """
 
@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Literal, NamedTuple, NotRequired, Required, TypedDict
 
+from haloforge import migrations
 from haloforge.judge.provenance import Provenance
 from haloforge.stats.interval import Interval
 
@@ -52,7 +53,7 @@ class Evaluation(TypedDict, total=False):
     """Mean share of solved samples at temperature 1, over the prompts."""
     pass_at_1_ci: float | None
     intervals: dict[str, Interval | None]
-    """The ends of the 95% intervals of `greedy` and `pass_at_1`. Read them with run/reports/intervals.py."""
+    """The ends of the 95% intervals of `greedy` and `pass_at_1`."""
     unscored: float
     """The share of greedy answers without a score; absent if 0. rollout/abstention.py says how they count."""
     greedy_lenient: float
@@ -61,6 +62,9 @@ class Evaluation(TypedDict, total=False):
     """The greedy share with the few-shot context before each prompt; cycle 0 only."""
     temperatures: dict[str, float]
     """The share of solved samples at other temperatures, such as "0.3"; cycle 0 only."""
+
+
+Metric = Literal["greedy", "pass_at_1"]
 
 
 class SyncRecord(TypedDict):
@@ -187,7 +191,7 @@ class CheckpointEntry(HeldOutFigures, total=False):
     update: Required[int | None]
     samples: Required[int]
     """The run's count of samples at that moment."""
-    position: float
+    position: Required[float]
     """How many cycles were done, as a fraction."""
     validation: float
     """The mean score on the validation tasks; absent in a run that has none."""
@@ -208,8 +212,6 @@ class CheckpointEntry(HeldOutFigures, total=False):
     """Unless it is delivered, it cannot be selected any more, so its weights need not be kept."""
     is_delivered: bool
     """It was `final_model` when the latest command began."""
-    has_cycle_files: bool
-    """Its test rows still have the file names of the cycle's end, as earlier releases wrote them."""
 
 
 class Rollback(TypedDict):
@@ -282,37 +284,78 @@ class UpdateEntry(TypedDict):
     """The `stop`, `budget`, `max_tokens`, `exploration_scale` and `temperature` of this update's samples."""
 
 
+class RunRecord(TypedDict):
+    """`run` in raft_statistics.json: what the run is, and how far it has come."""
+
+    # what it is
+    name: str
+    """The name of its folder."""
+    identity: dict[str, Any]
+    """The settings and digests that a resumed run must share. Empty until the run has begun."""
+    set_keys: list[str]
+    """The settings that the user has set."""
+    kept_despite: NotRequired[dict[str, list[str]]]
+    """By the name of a shipped config, the keys that it has changed since the run began. The run keeps its values."""
+    base: str
+    """The base model's folder."""
+    start: NotRequired[str]
+    """The starting model, if an earlier run has trained it."""
+    schedule: NotRequired[dict[str, Any]]
+    """The fields of its `Schedule`: learning rates and temperature."""
+    num_cycles: NotRequired[int | None]
+    """What the latest command trained up to. None: its deadline."""
+
+    # its tasks
+    split: Split
+    left_out: dict[str, str]
+    """The tasks that cannot be verified: the reason by id."""
+    unjudged: dict[str, str]
+    """The tasks that the run began with, and that a stricter judge refuses: the reason by id."""
+    hidden_fields: list[str]
+    """The fields of a row that its prompts do not show, although a new run's do."""
+    has_wide_leak_rule: NotRequired[bool]
+    """It has also left out the tasks that share only boilerplate, or their last message, with a held-out one."""
+    bare_references: NotRequired[bool]
+    """Whether references are trained on without a fence. Decided before the first SFT epoch."""
+
+    # how it measures
+    evaluated: dict[str, int]
+    """By set, the number of its tasks that are evaluated, where a time limit has cut it."""
+    interval: NotRequired[int]
+    """The number of samples between two validations."""
+    criterion: NotRequired[str]
+    """REWARD, if a reward function scores the samples."""
+    trainers_form: bool
+    """Whether reward functions get an answer as TRL decodes it, or else haloforge's own text."""
+    provenance: dict[str, Any]
+    """What the held-out figures depend on (haloforge.judge.provenance). A part that it lacks is unknown."""
+    reward_changes: list[RewardChange]
+    to_score_again: NotRequired[list[Checkpoint]]
+    """Present until the held-out answers are scored again after a change: the models that were tested."""
+    noise: float | None
+    """The difference between engine and trainer, in nats per token. None until it is measured."""
+    noise_context: NotRequired[int | None]
+    """The tokens of each prompt that `noise` was measured with. None: whole samples."""
+
+    # how far it has come
+    best_update: int | None
+    """The update of `final_model`, if that is from within its cycle."""
+    is_open: bool
+    """Whether it has trained since it last tested its selected model."""
+    broken_by: NotRequired[str]
+    """Why its next update stopped it, if the same update would do so again."""
+    is_caught_up: NotRequired[bool]
+    """A control has stopped within a cycle, where its real run did."""
+    seconds: dict[str, float]
+    """See haloforge.progress.time_sheet."""
+
+
 class Statistics(TypedDict):
     """raft_statistics.json."""
 
     schema: int
-    run: dict[str, Any]
-    """What the run is and how far it has come:
-
-    identity         its settings and digests
-    name, base       the folder's name, and the base model's folder
-    start            the starting model, if an earlier run has trained it
-    set_keys         the settings that the user has set
-    split, left_out  the tasks that are held out, and those that cannot be verified
-    unjudged         the tasks that the run began with, and that a stricter judge refuses
-    evaluated        by set, the number of its tasks that are evaluated, where a time limit has cut it
-    schedule         its learning rates and temperature (haloforge.config.schedule)
-    trainers_form    whether reward functions get an answer as TRL decodes it, or else haloforge's own text
-    interval         the number of samples between two validations
-    num_cycles       what the latest command trained up to; None: its deadline
-    bare_references  whether references are trained on without a fence
-    criterion        REWARD, if a reward function scores the samples
-    provenance       what the held-out figures depend on (haloforge.judge.provenance)
-    reward_changes   where any of that has changed
-    to_score_again   present until the held-out answers are scored again after a change: the models that were tested
-    best_update      the update of `final_model`, if that is from within its cycle
-    is_open          whether it has trained since it last tested its selected model
-    broken_by        why its next update stopped it, if the same update would do so again
-    is_caught_up     whether a control has stopped within a cycle, where its real run did
-    noise            the difference between engine and trainer, in nats per token
-    noise_context    the tokens of each prompt that `noise` was measured with; None: whole samples
-    seconds          see haloforge.progress.time_sheet
-    """
+    """The number of the folder's format (haloforge.migrations)."""
+    run: RunRecord
     best_cycle: int | None
     """0: the starting model. None: nothing was trained."""
     cycles: list[CycleEntry]
@@ -333,6 +376,30 @@ class Checkpoint(NamedTuple):
         return f"after cycle {self.cycle}" if self.cycle else "before training"
 
 
+def make_statistics() -> Statistics:
+    """Return the statistics of a run that has not begun."""
+    run: RunRecord = {
+        "name": "",
+        "identity": {},
+        "set_keys": [],
+        "base": "",
+        "split": make_split(),
+        "left_out": {},
+        "unjudged": {},
+        "hidden_fields": [],
+        "evaluated": {},
+        "trainers_form": True,
+        "provenance": {},
+        "reward_changes": [],
+        "noise": None,
+        "best_update": None,
+        "is_open": False,
+        "seconds": {},
+    }
+    schema = migrations.RUN.number
+    return {"schema": schema, "run": run, "best_cycle": None, "cycles": [], "checkpoints": [], "rollbacks": []}
+
+
 def get_checkpoint(entry: CheckpointEntry) -> Checkpoint:
     return Checkpoint(entry["cycle"], entry["update"])
 
@@ -343,7 +410,7 @@ def is_selectable(entry: CheckpointEntry) -> bool:
 
 def get_best(statistics: Statistics) -> Checkpoint:
     """Return the selected checkpoint, which `final_model` links to."""
-    return Checkpoint(statistics["best_cycle"] or 0, statistics["run"].get("best_update"))
+    return Checkpoint(statistics["best_cycle"] or 0, statistics["run"]["best_update"])
 
 
 def find_checkpoint_entry(statistics: Statistics, checkpoint: Checkpoint) -> CheckpointEntry | None:
@@ -366,15 +433,15 @@ def get_whole_figures(entry: HeldOutFigures) -> dict[str, Evaluation]:
 
 
 def has_reward_function(statistics: Statistics) -> bool:
-    return bool(statistics["run"].get("criterion") == REWARD)
+    return statistics["run"].get("criterion") == REWARD
 
 
 def get_provenance(statistics: Statistics) -> Provenance:
-    return Provenance.from_json(statistics["run"].get("provenance", {}))
+    return Provenance.from_json(statistics["run"]["provenance"])
 
 
 def list_reward_changes(statistics: Statistics) -> list[RewardChange]:
-    return list(statistics["run"].get("reward_changes", []))
+    return statistics["run"]["reward_changes"]
 
 
 def is_scoring_again(statistics: Statistics) -> bool:
@@ -383,7 +450,7 @@ def is_scoring_again(statistics: Statistics) -> bool:
 
 
 def get_split(statistics: Statistics) -> Split:
-    return statistics["run"].get("split") or make_split()
+    return statistics["run"]["split"]
 
 
 def make_split() -> Split:
@@ -396,7 +463,7 @@ def is_dropped(entry: CycleEntry) -> bool:
 
 
 def uses_trainers_form(statistics: Statistics) -> bool:
-    return bool(statistics["run"].get("trainers_form", True))
+    return statistics["run"]["trainers_form"]
 
 
 def count_rollbacks(updates: Iterable[UpdateEntry]) -> int:

@@ -76,7 +76,7 @@ class Evaluator:
         """Measure `final_model`, unless that was done. Raises TimeIsUp."""
         if self.folder.best.cycle:
             await self._measure(self.folder.best)
-        self.folder.statistics["run"].pop("is_open", None)
+        self.folder.statistics["run"]["is_open"] = False
 
     async def score_again(self) -> None:
         """Measure the models that were tested before a change, from their stored answers. Raises TimeIsUp."""

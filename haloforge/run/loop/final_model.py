@@ -29,7 +29,7 @@ def link_final_model(folder: RunFolder, selected: Checkpoint, start_adapter: Pat
 
 def write_model_card(folder: RunFolder) -> None:
     """Write a model card and tokenizer into the selected checkpoint. The starting model is never modified."""
-    base = folder.statistics["run"].get("base")
+    base = folder.statistics["run"]["base"]
     if folder.best.cycle and base:
         make_portable(folder.locate(folder.best), Path(base), folder.path.name, folder.statistics)
 

@@ -46,7 +46,7 @@ class HeldOut:
         Args:
             leader: the run whose counts apply (sources/curriculum.py).
         """
-        counts: dict[str, int] = leader.statistics["run"].get("evaluated", {})
+        counts = leader.statistics["run"]["evaluated"]
         is_new = not (counts or leader.statistics["checkpoints"])
         deadline = self._answering.deadline
         if is_new and deadline and (self.validation or self.sets):

@@ -107,7 +107,7 @@ class RaftRun:
         max_faults = self.config.verifiers.max_infra_errors
         decoder = None
         if uses_trainers_form(self.folder.statistics):
-            decoder = load_trl_decoder(self.config, self.folder.statistics["run"].get("base", ""))
+            decoder = load_trl_decoder(self.config, self.folder.statistics["run"]["base"])
         return RolloutRunner(self.generator, self.verifier, self.cache, in_flight, max_faults, decoder, self.episodes)
 
     @cached_property

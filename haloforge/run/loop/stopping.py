@@ -51,7 +51,7 @@ def is_finished(folder: RunFolder, config: RaftConfig, curriculum: Curriculum, n
         log.info("Cycle %d already complete, skipping...", cycle)
         if _ends_after(folder, config, curriculum, cycle):
             break
-    return not folder.statistics["run"].get("is_open")
+    return not folder.statistics["run"]["is_open"]
 
 
 def schedule_updates(cycle: Cycle, folder: RunFolder, get_deadline: Callable[[], Deadline | None]) -> Iterator[Update]:

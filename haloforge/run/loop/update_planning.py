@@ -168,14 +168,14 @@ def keep_update_size(config: RaftConfig, folder: RunFolder) -> RaftConfig:
 
     A restart plans for the memory that is free by then. The stored samples belong to updates of the first size.
     """
-    if "identity" not in folder.statistics["run"]:
+    if not folder.statistics["run"]["identity"]:
         return config
     return config.with_values({"raft.prompts_per_update": read_update_size(folder)})
 
 
 def read_update_size(folder: RunFolder) -> UpdateSize:
     """Return the `raft.prompts_per_update` that a run began with."""
-    identity = folder.statistics["run"].get("identity", {})
+    identity = folder.statistics["run"]["identity"]
     size = identity.get("raft", {}).get("prompts_per_update")
     return size if isinstance(size, int) else "all"
 

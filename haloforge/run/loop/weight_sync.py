@@ -255,6 +255,7 @@ class WeightSync:
         previous = scores.previous.logprobs
         rounding = math.hypot(rms_difference(new, scores.rounded.logprobs), scores.rounded.rounding)
         noise = self.folder.statistics["run"]["noise"]
+        assert noise is not None  # without it there are no scores
 
         engine_scores = await self._score_in_each_engine(scores.sequences)
         checks = [check_sync(tensors, logprobs, new, previous, noise, rounding) for logprobs in engine_scores]
@@ -279,7 +280,7 @@ class WeightSync:
     async def _score_in_trainer(self, cycle: int) -> _TrainerScores | None:
         """Score samples of the cycle in the trainer's turn. None: there are no tokens, or no noise to compare with."""
         sequences = self._select_sequences(cycle)
-        if self.folder.statistics["run"].get("noise") is None or not sequences:
+        if self.folder.statistics["run"]["noise"] is None or not sequences:
             return None
 
         with self.monitor.sheet.spend("proofs"):
@@ -298,7 +299,7 @@ class WeightSync:
 
     def _select_noise_sequences(self, cycle: int) -> list[TrainingExample]:
         """Choose the samples on which the noise is measured. There are none once it is known or training has begun."""
-        if self.folder.last_trained(cycle - 1) or self.folder.statistics["run"].get("noise") is not None:
+        if self.folder.last_trained(cycle - 1) or self.folder.statistics["run"]["noise"] is not None:
             return []
         return self._select_sequences(0) or self._select_sequences(cycle)
 
@@ -309,7 +310,8 @@ class WeightSync:
         with self.monitor.sheet.spend("proofs"):
             trainer_scores = await self.trainer.score(sequences, "current")
         noise = max(rms_difference(logprobs, trainer_scores.logprobs) for logprobs in engine_scores)
-        self.folder.statistics["run"] |= {"noise": _find_margin(sequences) * noise, "noise_context": CONTEXT_TOKENS}
+        self.folder.statistics["run"]["noise"] = _find_margin(sequences) * noise
+        self.folder.statistics["run"]["noise_context"] = CONTEXT_TOKENS
         self.folder.save()
 
     # ── at the start of a run ───────────────────────────────────────────────────────────────────────────────────

@@ -102,7 +102,7 @@ def _explain_equal_rewards(rewards: Sequence[float]) -> str:
 
 def explain_no_gain(run: RunFolder, is_worse: bool) -> str:
     """Name the likeliest cause, and one thing to try, for a run whose held-out tasks were enough to show a gain."""
-    settings = run.statistics["run"].get("identity", {})
+    settings = run.statistics["run"]["identity"]
     cycles = run.statistics["cycles"]
     if settings.get("raft", {}).get("selection") == "uniform":
         return "this is a control, which trains on samples regardless of reward: compare it with the real run"
@@ -178,7 +178,7 @@ def explain_no_training(run: RunFolder) -> str:
         if obstacle:
             return f"{obstacle} (in a new run)"
 
-    reasons = skip_reasons.format_skip_reasons(statistics["cycles"], statistics["run"].get("identity", {}))
+    reasons = skip_reasons.format_skip_reasons(statistics["cycles"], statistics["run"]["identity"])
     commonest = next(iter(reasons), "none")
     remedy = "" if ": " in commonest else ": give the tasks a `reference` solution for SFT, or begin with easier ones"
     return f"of the samples, {commonest}{remedy}; then start again with --fresh"

@@ -84,8 +84,6 @@ class Curves(ProgressListener):
 
     def cycle(self, entry: Mapping[str, Any]) -> None:
         self._run.add(entry["cycle"], select_cycle_scalars(entry))
-        if "entropy" in entry and entry.get("optimizer_steps"):  # earlier releases logged no entropy per step
-            self._add(entry["cycle"], entry["optimizer_steps"], {"entropy": entry["entropy"]})
 
     def close(self, how: str) -> None:
         self._rows.close()

@@ -41,7 +41,7 @@ def format_details(statistics: Statistics) -> list[Any]:
     """List the tables of times and figures, and the lines that explain them."""
     tables = build_cycle_tables(statistics)
     tables += build_checkpoint_tables(statistics)
-    seconds = statistics["run"].get("seconds")
+    seconds = statistics["run"]["seconds"]
     if tables and seconds:
         tables.insert(0, build_time_table(seconds))
     lines: list[Any] = [line for table in tables for line in (table, "")]
@@ -129,7 +129,7 @@ def format_test_rates(statistics: Statistics, checkpoint: Checkpoint) -> str:
     """Format a checkpoint's greedy rate on each held-out set; "" if it was not measured."""
     entry = find_test_figures(statistics, checkpoint)
     rates = [
-        f"{format_test_figure(statistics, name, figures, 'greedy')} on {name} ({figures['prompts']} tasks)"
+        f"{format_test_figure(figures, 'greedy')} on {name} ({figures['prompts']} tasks)"
         + note_unscored(figures.get("unscored"))
         for name, figures in entry.get("eval", {}).items()
     ]
@@ -225,7 +225,7 @@ def explain_dead_end(statistics: Statistics, state: str) -> str | None:
     if list_trained(statistics)[-2:] == [False, False]:
         return "its last two cycles had nothing to train on"
 
-    is_control = run.get("identity", {}).get("raft", {}).get("control_of")
+    is_control = run["identity"].get("raft", {}).get("control_of")
     if run.get("is_caught_up") or (is_control and state == "finished"):
         return "a control ends where its real run does; continue that run first, then repeat this one's command"
     return None
@@ -239,9 +239,9 @@ def list_trained(statistics: Statistics) -> list[bool]:
 
 
 def explain_left_out(statistics: Statistics) -> list[str]:
-    """Say how many samples were not trained on, and why. Cycles from versions without that count are skipped."""
+    """Say how many samples were not trained on, and why, in the cycles that have that count."""
     counted = [entry for entry in statistics["cycles"] if "left_out" in entry]
-    reasons = skip_reasons.format_skip_reasons(counted, statistics["run"].get("identity", {}))
+    reasons = skip_reasons.format_skip_reasons(counted, statistics["run"]["identity"])
     if not reasons:
         return []
     samples = sum(entry["samples"] for entry in counted)

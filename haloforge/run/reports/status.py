@@ -211,7 +211,7 @@ def read_status(folder: Path, count_rows: bool = True) -> RunStatus:
 
     holder = find_lock_holder(folder / LOCK_FILE)
     has_ended = progress.get("state") == "finished" and not run.is_mid_cycle
-    finished = (has_ended or has_all_cycles) and not run.statistics["run"].get("is_open")
+    finished = (has_ended or has_all_cycles) and not run.statistics["run"]["is_open"]
     state = "finished" if finished else "stopped"
     if holder:
         state = "running"

@@ -11,13 +11,13 @@ from haloforge.run.folders.statistics import (
     CycleEntry,
     EpisodeFigures,
     Evaluation,
+    Metric,
     Statistics,
     get_best,
     get_checkpoint,
     get_split,
     has_reward_function,
 )
-from haloforge.run.reports.intervals import Metric, find_test_interval
 from haloforge.run.reports.wording import COMPILE, SOLVED, choose_wording
 from haloforge.stats.interval import Interval
 
@@ -151,7 +151,7 @@ def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
 
     for name in list_set_names(statistics):
         figures = [entry.get("eval", {}).get(name, {}) for entry in statistics["cycles"]]
-        greedy_cells = [format_test_figure(statistics, name, set_figures, "greedy") for set_figures in figures]
+        greedy_cells = [format_test_figure(set_figures, "greedy") for set_figures in figures]
         columns = {f"{name} greedy": greedy_cells}
         if any("unscored" in set_figures for set_figures in figures):
             shares = [set_figures.get("unscored", 0.0) if set_figures else None for set_figures in figures]
@@ -160,7 +160,7 @@ def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
             columns[f"{name} lenient"] = [format_share(set_figures.get("greedy_lenient")) for set_figures in figures]
         if has_pass_at_1(statistics):
             title = f"{name} at T = 1" if has_reward_function(statistics) else f"{name} pass@1"
-            columns[title] = [format_test_figure(statistics, name, set_figures, "pass_at_1") for set_figures in figures]
+            columns[title] = [format_test_figure(set_figures, "pass_at_1") for set_figures in figures]
         yield columns
 
 
@@ -202,8 +202,8 @@ def list_set_names(statistics: Statistics) -> Sequence[str]:
     return next((list(entry["eval"]) for entry in statistics["cycles"] if "eval" in entry), [])
 
 
-def format_test_figure(statistics: Statistics, set_name: str, figures: Evaluation, metric: Metric) -> str:
-    return format_share(figures.get(metric), find_test_interval(statistics, set_name, figures, metric))
+def format_test_figure(figures: Evaluation, metric: Metric) -> str:
+    return format_share(figures.get(metric), figures.get("intervals", {}).get(metric))
 
 
 def format_share(value: float | None, interval: Interval | None = None) -> str:

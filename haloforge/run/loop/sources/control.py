@@ -102,8 +102,8 @@ def have_same_start(control: RunFolder, real_run: RunFolder) -> bool:
     """Whether both runs sample the same starting model with the same settings, tools and reward."""
     if get_provenance(control.statistics).list_differing_parts(get_provenance(real_run.statistics)):
         return False
-    our_identity = control.statistics["run"].get("identity", {})
-    their_identity = real_run.statistics["run"].get("identity", {})
+    our_identity = control.statistics["run"]["identity"]
+    their_identity = real_run.statistics["run"]["identity"]
     return bool(our_identity) and {**our_identity, "raft": None} == {**their_identity, "raft": None}
 
 

@@ -265,7 +265,7 @@ class ControlCurriculum(Curriculum):
             return super()._resolve_schedule()
 
         ours = read_schedule_settings(select_identity(self._config))
-        theirs = read_schedule_settings(real_run.get("identity", {}))
+        theirs = read_schedule_settings(real_run["identity"])
         return Schedule(**real_run["schedule"]) if ours == theirs else super()._resolve_schedule()
 
     def _make_model_source(self, policy: SamplingPolicy, rates: Rates) -> SampleSource:

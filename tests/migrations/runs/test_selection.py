@@ -25,6 +25,7 @@ def make(path, cycles):
 
 def store_as_released(path, change=lambda statistics: None):
     statistics = json.loads((path / STATISTICS_FILE).read_text())
+    statistics["schema"] = 1
     del statistics["checkpoints"], statistics["rollbacks"]
     del statistics["run"]["interval"], statistics["run"]["num_cycles"]
     change(statistics)
@@ -91,7 +92,8 @@ def test_updates_of_the_first_releases_are_read_with_todays_keys(tmp_path):
     first_keys = ("update", "prompts", "solved", "kept", "kept_distinct", "left_out", "tokens", "report")
     earlier = {key: today[key] for key in first_keys} | {"seconds": {"generate_and_verify": 3.0, "train": 2.0}}
     folder.rows(1, "updates").path.write_text(json.dumps(earlier) + "\n")
+    store_as_released(tmp_path)
 
-    (upgraded,) = folder.read_updates([1])
+    (upgraded,) = RunFolder.read(tmp_path).read_updates([1])
     assert upgraded.keys() == today.keys()
     assert upgraded["seconds"]["updates"] == 5.0

@@ -4,7 +4,7 @@ RUN := .venv/bin/python
 WORKERS := -n 2 --dist loadgroup --no-loadscope-reorder
 PYTEST := $(RUN) -m pytest $(WORKERS)
 QUICK_TESTS := test_layers.py core config/test_config.py judge/answers judge/tasks/test_compare.py judge/tasks/test_prompts.py \
-	engine/test_seeds.py engine/test_sync_check.py run/loop run/rollout stats/test_interval.py \
+	engine/test_seeds.py engine/test_sync_check.py run/loop run/test_metrics.py evaluation generators stats/test_interval.py \
 	stats/test_paired_gain.py benchmark/test_comparing.py
 DEMO_REAL = $(RUN) -m haloforge.raft --config demo_real.yaml $(if $(MODEL),--model $(MODEL)) $(if $(SEED),--set seed=$(SEED))
 .PHONY: help demo demo-control demo-python demo-forging demo-real demo-sql demo-project demo-vision demo-vision-control test-quick test test-judge test-data test-all test-long test-newer-python lint docs reference bench bench-verify bench-forging conformance agreement hostile chaos setup

@@ -28,7 +28,7 @@ from haloforge.engine.sync_check import ExactReport, MergedModel
 from haloforge.hardware.packages import explain_other_vllm
 from haloforge.processes import sockets
 from haloforge.processes.tuning import KEPT_MEMORY
-from haloforge.run.rollout.metrics import BusyClock
+from haloforge.progress.busy_clock import BusyClock
 from haloforge.trainer.model_trainer import TRAINING_STATE
 
 log = logging.getLogger("haloforge")

@@ -22,6 +22,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.fingerprints import fingerprint
 from haloforge.engine.settings import EngineSettings, serves_adapters
 from haloforge.engine.sync_check import check_tensors
+from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.hardware.budgets import MAX_ENGINE_GPU_SHARE, GpuPlan
 from haloforge.hardware.devices import GIB, NO_GPU_ENVIRONMENT
 from haloforge.hardware.needs import TRAINER_RUNTIME_BYTES
@@ -30,7 +31,6 @@ from haloforge.model.checkpoint import StartPoint
 from haloforge.model.metadata import read_adapter_shape, read_context_length
 from haloforge.progress.terminal import is_debug_on
 from haloforge.run.objectives import find_objective
-from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.settings import build_raft_update, build_trainer_settings
 
 log = logging.getLogger("haloforge")

@@ -16,6 +16,7 @@ from haloforge.config import RaftConfig
 from haloforge.config.idle import ON_A_CPU, warn_of_idle_settings
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
+from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.hardware import formats
 from haloforge.hardware.budgets import GpuPlan
 from haloforge.hardware.builds import can_use_gpus, require_cpu_engine
@@ -28,7 +29,6 @@ from haloforge.judge.verdicts import Fingerprints
 from haloforge.judge.verifiers import languages_of
 from haloforge.model.shape import UnknownModelSize, read_model_shape
 from haloforge.model.vision import count_max_images
-from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.targets import resolve_targets
 
 log = logging.getLogger("haloforge")

@@ -22,6 +22,7 @@ from haloforge.actors.planning import ClusterPlan
 from haloforge.actors.task_data import send_database
 from haloforge.actors.verifier import NICENESS
 from haloforge.core.records import Task, ToolCall
+from haloforge.generators.episodes import build_tool_settings
 from haloforge.judge.provenance.data_files import Access
 from haloforge.judge.provenance.watching import Relay, announce
 from haloforge.judge.tools.definitions import ToolSettings
@@ -29,7 +30,6 @@ from haloforge.judge.tools.results import ToolResult
 from haloforge.judge.tools.runner import Session, ToolRunner
 from haloforge.judge.tools.worker import EnvironmentReport
 from haloforge.judge.verifiers.custom import CustomCode, install_code
-from haloforge.run.rollout.episodes import build_tool_settings
 
 
 class ToolActor:

@@ -86,7 +86,7 @@ async def measure(rounds: int, prompts: int) -> None:
                 began = time.monotonic()
                 stage = Stage("generate & verify", cycle)
                 files = [run_folder.rows(cycle, name) for name in TRAINING_FILES]
-                rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, chosen, files)
+                rollout = await run.sample_and_verify(requests, files, stage)
                 times[name].append(time.monotonic() - began)
                 run_folder.close()
                 return {j.sample.id: j.sample for j in rollout.verified}

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.records import Sample, SampleRequest, Task, VerifyResult
+from haloforge.progress.busy_clock import BusyClock
 from haloforge.run.loop.raft import run_raft
-from haloforge.run.rollout.metrics import BusyClock
 from tests.support.fake_runs import make_small
 from tests.support.fakes import FakeGenerator, FakeTrainer, FakeVerifier, prompt
 

@@ -16,9 +16,9 @@ from contextlib import closing
 
 from benchmarks.machine import machine
 from haloforge.core.records import Task, ToolCall, ToolUse, Turn
+from haloforge.generators.episodes import Attempt, ModelTurn, play_episode
 from haloforge.judge.tools.definitions import ToolSettings
 from haloforge.judge.tools.runner import ToolRunner
-from haloforge.run.rollout.episodes import Attempt, ModelTurn, play_episode
 
 EPISODES = 16
 CALLS = 4

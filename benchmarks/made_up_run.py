@@ -9,9 +9,10 @@ from pathlib import Path
 
 from haloforge.config import RaftConfig
 from haloforge.core.records import PASSED, WRONG_ANSWER, Case, Sample, Task, VerifiedSample, VerifyResult
-from haloforge.run.folders.run import RunFolder, make_sample_row, make_verdict_row
+from haloforge.evaluation.rows import make_sample_row, make_verdict_row
+from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.task_excerpts import write_excerpts
-from haloforge.run.rollout.metrics import summarise_evaluation, summarise_samples
+from haloforge.run.metrics import summarise_evaluation, summarise_samples
 
 PROGRAM_LINES = 20
 TOKENS = {"prompt_token_ids": [1000] * 30, "token_ids": [1000] * 150}

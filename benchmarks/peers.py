@@ -22,13 +22,14 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import Sample, VerifiedSample
 from haloforge.engine.launch import build_engine_arguments, set_environment
 from haloforge.engine.settings import EngineSettings
+from haloforge.evaluation.rows import parse_sample_row
 from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.judge import close_judges
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.processes.tuning import THREAD_WAITING
 from haloforge.rewards import load_rows, make_code_reward
 from haloforge.rewards.settings import RewardSettings
-from haloforge.run.folders.run import RunFolder, parse_sample_row
+from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.training_tasks import make_training_example
 from haloforge.run.objectives.raft import select_best
 from haloforge.trainer.model_trainer import ModelTrainer

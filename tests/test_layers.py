@@ -23,10 +23,9 @@ PARTS = {
     ),
     "run": (
         "versions",
-        "verifier_settings",
         "provenance",
         "folders",
-        "rollout",
+        "metrics",
         "reports",
         "stock_programs",
         "eligibility",

@@ -22,6 +22,7 @@ from typer.testing import CliRunner
 from haloforge import build_sql_prompt
 from haloforge.config import flatten
 from haloforge.core import secrecy
+from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.improve.folder import ImproveFolder
 from haloforge.jobs import raft_setup
 from haloforge.judge.verifiers import get_verifier
@@ -29,7 +30,6 @@ from haloforge.progress.listeners import ProgressFile, closing_progress
 from haloforge.progress.stages import ListenerGroup
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.reports import tracking
-from haloforge.run.verifier_settings import build_verifier_arguments
 from tests.support.chat_service import serve_chat
 from tests.support.cli import app
 from tests.support.fakes import FakeGenerator, FakeTrainer, FakeVerifier

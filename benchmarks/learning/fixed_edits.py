@@ -20,9 +20,9 @@ from haloforge.benchmark.samples_folder import find_samples_folder
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import RowFile
 from haloforge.core.records import COMPILE_ERROR, PASSED, UNDECIDED, Task, VerifyResult
+from haloforge.evaluation.rows import RolloutRows
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers.line_repair import LineRepairVerifier, split_tokens
-from haloforge.run.rollout.rows import RolloutRows
 
 
 class Score(NamedTuple):

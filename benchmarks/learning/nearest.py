@@ -17,11 +17,11 @@ from haloforge.benchmark.samples_folder import find_samples_folder
 from haloforge.core.files import RowFile
 from haloforge.core.records import PASSED, Task, Turn
 from haloforge.data.likeness import jaccard_similarity, list_ngrams
+from haloforge.evaluation.rows import RolloutRows
 from haloforge.jobs.preparation.leaks import drop_leaks
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.run.loop.policy import END_OF_BLOCK
-from haloforge.run.rollout.rows import RolloutRows
 
 EXAMPLES = 3
 SHORT_ANSWERS = ("--set", "generation.max_new_tokens=384", "--set", f"generation.stop={json.dumps([END_OF_BLOCK])}")

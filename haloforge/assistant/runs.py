@@ -16,10 +16,11 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.files import find_lock_holder
 from haloforge.core.records import STATUSES
+from haloforge.evaluation.rows import parse_verdict_row
 from haloforge.judge.verdicts.summary import summarise_verdict
 from haloforge.progress.listeners import PROGRESS_FILE
 from haloforge.run.folders import stopping
-from haloforge.run.folders.run import RunFolder, parse_verdict_row
+from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.status import RUN_FOLDER_PATTERNS, is_run_folder, read_status
 
 LAST_ENTRIES = 3

@@ -10,10 +10,11 @@ from haloforge.core.records import Task
 from haloforge.data.history import HISTORY_FILE, TaskHistory
 from haloforge.data.likeness import normalise_text
 from haloforge.data.lineage import find_own_roles
+from haloforge.evaluation.rows import parse_sample_row
 from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint
-from haloforge.run.folders.run import RunFolder, parse_sample_row
+from haloforge.run.folders.run import RunFolder
 
 
 def find_trained_tasks(start: StartPoint, tasks: Mapping[str, Task]) -> list[str]:

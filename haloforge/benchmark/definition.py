@@ -3,30 +3,34 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 from haloforge.benchmark.figures import Cost
-from haloforge.benchmark.forms import Question
-from haloforge.benchmark.samples_folder import SamplesFolder
+from haloforge.benchmark.forms import Question, blank_images
+from haloforge.benchmark.samples_folder import BLANK_PREFIX, SAMPLES_FILE, VERDICTS_FILE, SamplesFolder
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
+from haloforge.core.files import RowFile
 from haloforge.core.ownership import is_json_with, require_own_file
 from haloforge.core.records import SampleRequest, Task, VerifiedSample
-from haloforge.engine import seeds
+from haloforge.evaluation.evaluate import evaluate, make_requests
+from haloforge.evaluation.grading import Grader
+from haloforge.evaluation.sampling import Rollout
+from haloforge.evaluation.verifier_settings import build_verifier_arguments
+from haloforge.generators.base import Generator
 from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, digest_schemas, make_bad_rows
 from haloforge.jobs.preparation.tools import offer_tools, try_episode
-from haloforge.judge.judge import Judge
 from haloforge.judge.provenance import UNRECORDED, Changes, Provenance
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row
 from haloforge.judge.verifiers import check_ready
+from haloforge.progress.stages import ProgressListener, Stage
 from haloforge.run.folders.output import list_named_paths
 from haloforge.run.provenance import describe_measurement, digest_prompt
-from haloforge.run.verifier_settings import build_verifier_arguments
 
 
 @dataclass(frozen=True)
@@ -81,6 +85,55 @@ class Benchmark:
         stored = replace(stored, prompts=prompts, tasks=current.tasks, reward=current.reward, packages=current.packages)
         return stored.find_changes(current)
 
+    def list_requests(self, questions: Mapping[str, Question]) -> list[SampleRequest]:
+        generation = self.config.generation
+        requests = make_requests(
+            (task for task, _ in questions.values()),
+            generation.max_new_tokens,
+            forms={id_: form for id_, (_, form) in questions.items()},
+            samples=self.samples,
+            temperature=generation.temperature,
+            top_p=generation.top_p,
+            seed=self.config.seed,
+        )
+        return list(requests)
+
+    async def evaluate(
+        self,
+        generator: Generator,
+        grader: Grader,
+        questions: Mapping[str, Question],
+        progress: ProgressListener,
+        in_flight: int,
+        is_metered: bool = False,
+        prefix: str = "",
+    ) -> Rollout:
+        """Generate and verify what the samples folder lacks.
+
+        Args:
+            prefix: of the files. With BLANK_PREFIX, the questions that have images are asked greedily with white ones.
+        """
+        if prefix == BLANK_PREFIX:
+            requests = replace(self, samples=0).list_requests(blank_images(questions))
+        else:
+            requests = self.list_requests(questions)
+        if not requests:
+            return Rollout([], {}, tokens=0)
+
+        files = [RowFile(self.folder.path / f"{prefix}{name}") for name in (SAMPLES_FILE, VERDICTS_FILE)]
+        stage = Stage("white images" if prefix else "benchmark", total=len(requests))
+        return await evaluate(
+            generator,
+            grader,
+            self.tasks,
+            requests,
+            in_flight=in_flight,
+            is_metered=is_metered,
+            files=files,
+            stage=stage,
+            progress=progress,
+        )
+
     def with_tools(self) -> Benchmark:
         """Return a copy whose tasks have the functions that the model is shown. Raises BadInput or MissingTool."""
         tasks = offer_tools(self.config, self.tasks)
@@ -125,31 +178,9 @@ class Measurement:
     provenance: Provenance = field(default_factory=Provenance)
 
 
-def make_judge(config: RaftConfig) -> Judge:
-    return Judge(config.verifier.type, build_verifier_arguments(config), config.verifiers.cache)
-
-
 def require_own_result(result: Path, fresh: bool = False) -> None:
     """Raise BadInput if a benchmark with this result file would replace something that no benchmark wrote."""
     if result.is_dir():
         raise BadInput(f"--output is the folder {result}; name a file for the result, such as result.json")
     require_own_file(result, lambda file: is_json_with(file, "model_path", "pass_at_k"))
     SamplesFolder(result).require_own(fresh)
-
-
-def list_requests(benchmark: Benchmark, asked: Mapping[str, Question]) -> Iterator[SampleRequest]:
-    """Yield the requests for each task: index 0 is the greedy answer, and the others are the samples."""
-    generation = benchmark.config.generation
-    for id_, (prompt, form) in asked.items():
-        for index in range(benchmark.samples + 1):
-            yield SampleRequest(
-                id=f"{id_}/{index}",
-                task=prompt,
-                cycle=0,
-                index=index,
-                seed=seeds.derive_seed(benchmark.config.seed, "benchmark", id_, index),
-                temperature=generation.temperature if index else 0.0,
-                max_new_tokens=generation.max_new_tokens,
-                top_p=generation.top_p,
-                form=form,
-            )

@@ -14,21 +14,22 @@ from contextlib import closing
 from typing import Any
 
 from haloforge.benchmark import figures
-from haloforge.benchmark.definition import Benchmark, Measurement, make_judge
+from haloforge.benchmark.definition import Benchmark, Measurement
 from haloforge.benchmark.local import measure_local_model
 from haloforge.benchmark.served import Server, measure_served_model
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import SCORED, Answer, Sample, Task, VerifiedSample, VerifyResult, is_abstention
 from haloforge.core.secrecy import hide_secrets
+from haloforge.evaluation.abstention import settle_abstentions
+from haloforge.evaluation.verifier_settings import make_judge
 from haloforge.judge.judging import verify_answers
 from haloforge.judge.provenance.watching import record_data_files
 from haloforge.judge.tasks.answers import RowAnswer
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.output import OutputFolder
-from haloforge.run.rollout.abstention import settle_abstentions
-from haloforge.run.rollout.metrics import find_commonest_reason, summarise_episodes
+from haloforge.run.metrics import find_commonest_reason, summarise_episodes
 
 __all__ = ["Benchmark", "Server", "collect_references", "judge_answers", "measure_model"]
 

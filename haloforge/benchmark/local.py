@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import datetime
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from haloforge import config as schema
-from haloforge.benchmark.asking import CHAT_TOKENS
 from haloforge.benchmark.contamination import find_trained_tasks
-from haloforge.benchmark.definition import Benchmark, Measurement, list_requests
+from haloforge.benchmark.definition import Benchmark, Measurement
 from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import Question, blank_images, build_question, end_on_token
-from haloforge.benchmark.samples_folder import SamplesFolder
-from haloforge.core.files import RowFile
-from haloforge.core.records import SampleRequest, VerifiedSample
+from haloforge.benchmark.samples_folder import BLANK_PREFIX, SamplesFolder
+from haloforge.core.records import VerifiedSample
+from haloforge.evaluation.verifier_settings import load_trl_decoder, open_run_cache
+from haloforge.generators.asking import CHAT_TOKENS
 from haloforge.hardware.packages import require_packages
 from haloforge.jobs.preparation.lengths import check_lengths, fit_to_context
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
@@ -34,7 +34,6 @@ from haloforge.model.project_form import apply_form, decide_form, set_form
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
-from haloforge.run.verifier_settings import load_trl_decoder, open_run_cache
 
 
 def find_start_point(model: str) -> StartPoint:
@@ -180,8 +179,8 @@ async def _sample_and_verify(
     from haloforge.actors.group import start_sampling_actors
     from haloforge.actors.planning import plan_cluster
     from haloforge.actors.tools import start_tools
-    from haloforge.run.rollout.sampling import Rollout, RolloutRunner
-    from haloforge.run.rollout.token_episodes import EpisodeGenerator
+    from haloforge.evaluation.grading import Grader
+    from haloforge.generators.token_episodes import EpisodeGenerator
 
     config = benchmark.config
     blanks = blank_images(questions)
@@ -202,23 +201,10 @@ async def _sample_and_verify(
 
         start_time = time.monotonic()
         cache = exit_stack.enter_context(closing(open_run_cache(plan.config, judge.fingerprints)))
-        decoder = load_trl_decoder(config, start.base_dir)
-        max_faults = config.verifiers.max_infra_errors
-        runner = RolloutRunner(generator, judge, cache, plan.config.in_flight, max_faults, decoder, episodes)
-
-        async def generate(requests: Iterator[SampleRequest], stage: Stage, prefix: str = "") -> Rollout:
-            files = [RowFile(folder.path / f"{prefix}{name}.jsonl") for name in ("samples", "verified")]
-            return await runner.run_stage(stage, progress, requests, benchmark.tasks, files)
-
-        stage = Stage("benchmark", total=len(benchmark.tasks) * (1 + benchmark.samples))
-        rollout = await generate(list_requests(benchmark, questions), stage)
-
-        blank: list[VerifiedSample] = []
-        if blanks:  # the no-image baseline, verified against the original tasks
-            stage = Stage("white images", total=len(blanks))
-            greedy_requests = list_requests(replace(benchmark, samples=0), blanks)
-            blank_rollout = await generate(greedy_requests, stage, prefix="blank_")
-            blank = blank_rollout.verified
+        grader = Grader(judge, cache, config.verifiers.max_infra_errors, load_trl_decoder(config, start.base_dir))
+        answer = partial(benchmark.evaluate, episodes or generator, grader, questions, progress, plan.config.in_flight)
+        rollout = await answer()
+        blank = await answer(prefix=BLANK_PREFIX)
 
         timing = {
             "generation_time": rollout.seconds["generate"],
@@ -226,7 +212,4 @@ async def _sample_and_verify(
             "total_time": time.monotonic() - start_time,
         }
 
-    # The folder may hold more samples than this call asked for.
-    task_answers = (answer for answer in rollout.verified if answer.sample.prompt_id in benchmark.tasks)
-    verified = [answer for answer in task_answers if answer.sample.index <= benchmark.samples]
-    return verified, blank, timing, plan.config.generation.dtype
+    return rollout.verified, blank.verified, timing, plan.config.generation.dtype

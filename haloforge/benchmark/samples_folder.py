@@ -21,6 +21,9 @@ log = logging.getLogger("haloforge")
 
 RECORD_FILE = layouts.BENCHMARK_SAMPLES.record
 SAMPLES_FILE = "samples.jsonl"
+VERDICTS_FILE = "verified.jsonl"
+BLANK_PREFIX = "blank_"
+"""Begins the names of the files with the answers to white images, and their ids in the log of requests."""
 REQUESTS_FILE = "requests.jsonl"
 _PROMPT_DIGESTS = "prompt_digests"
 """Beside the record: each task's share of `prompts`, so that a changed task costs only its own samples."""
@@ -88,7 +91,7 @@ class SamplesFolder(OutputFolder):
         with stop_on_disk_error(self.path):
             into.mkdir(parents=True)
             shutil.copy(self.path / RECORD_FILE, into)
-            for file in filter(Path.exists, [self._result, *self.path.glob("*verified.jsonl")]):
+            for file in filter(Path.exists, [self._result, *self.path.glob(f"*{VERDICTS_FILE}")]):
                 shutil.move(file, into)
 
             if outdated_tasks:

@@ -9,22 +9,27 @@ import re
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Literal, get_args
 
 from haloforge import config as schema
-from haloforge.benchmark.asking import CHAT_TOKENS, Asker, find_fillable_gap
-from haloforge.benchmark.collector import Collector, summarise_requests
-from haloforge.benchmark.definition import Benchmark, Measurement, list_requests
+from haloforge.benchmark.definition import Benchmark, Measurement
 from haloforge.benchmark.figures import Cost
-from haloforge.benchmark.forms import blank_images, build_question
-from haloforge.benchmark.samples_folder import REQUESTS_FILE, SAMPLES_FILE, SamplesFolder
+from haloforge.benchmark.forms import build_question
+from haloforge.benchmark.request_log import RequestLog, summarise_requests
+from haloforge.benchmark.samples_folder import BLANK_PREFIX, REQUESTS_FILE, SAMPLES_FILE, SamplesFolder
 from haloforge.benchmark.served_model import compare_listings, gives_other_answers, identify_model
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
 from haloforge.core.records import SampleRequest
 from haloforge.core.secrecy import hide_secrets, note_secrets
+from haloforge.evaluation.grading import open_local_grader
+from haloforge.generators.asking import CHAT_TOKENS, Asker, find_fillable_gap
+from haloforge.generators.base import Generator
+from haloforge.generators.episodes import open_local_tools
+from haloforge.generators.served import ServedGenerator
 from haloforge.judge.provenance import UNRECORDED, Changes, Provenance
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.server.address import find_key, parse_address
@@ -151,27 +156,31 @@ async def _measure(
             "seed": config.seed,
         }
         provenance = benchmark.describe(model, prompt_form)
-        requests = list(list_requests(benchmark, questions))
+        requests = benchmark.list_requests(questions)
 
-        # The record is closed after the collector, because a reward may write its files as it ends.
+        # The record is closed after the grader, because a reward may write its files as it ends.
         recording = await exit_stack.enter_async_context(AsyncExitStack())
         asker = Asker(client, config, is_chat=chat, infill_route=route, uses_chat_limit=uses_chat_limit)
-        collector = Collector(benchmark, asker, progress, at_once, exit_stack)
+        generator = ServedGenerator(asker, exit_stack.enter_context(open_local_tools(config)))
+        grader = exit_stack.enter_context(open_local_grader(config))
+        request_log = exit_stack.enter_context(closing(RequestLog(folder.path, client, at_once)))
+
         changes = Changes()
         if stored:
-            changes = await _find_changes(benchmark, stored, provenance, client, collector, requests)
+            changes = await _find_changes(benchmark, stored, provenance, client, generator, request_log, requests)
         provenance = recording.enter_context(folder.renew(provenance, changes, benchmark.prompt_digests))
 
         await exit_stack.enter_async_context(ticking(progress))
-        verified = await collector.collect(requests, "benchmark")
-        _require_most_answers(client, collector.unanswered, len(requests))
+        answer = partial(benchmark.evaluate, generator, grader, questions, progress, at_once, is_metered=True)
+        generator.on_reply = request_log.add
+        rollout = await answer()
+        _require_most_answers(client, rollout.unanswered, len(requests))
 
-        blanks = list_requests(replace(benchmark, samples=0), blank_images(questions))
-        blank = await collector.collect(blanks, "white images", "blank_")
+        generator.on_reply = partial(request_log.add, prefix=BLANK_PREFIX)
+        blank = await answer(prefix=BLANK_PREFIX)
 
-    request_rows = [
-        collector.requests[answer.sample.id] for answer in verified if answer.sample.id in collector.requests
-    ]
+    verified = rollout.verified
+    request_rows = [request_log.rows[judged.sample.id] for judged in verified if judged.sample.id in request_log.rows]
     settings = {
         "url": hide_secrets(str(client.address)),
         "served": model["served"],
@@ -184,16 +193,17 @@ async def _measure(
         "chat_template": chat,
         "chat_template_kwargs": config.model.chat_template_kwargs or None,
     }
-    loading_s = collector.loading_s or 0.0
     timing = {
-        "generation_time": collector.generating.seconds,
-        "verification_time": collector.verifying.seconds,
-        "total_time": time.monotonic() - start_time - loading_s,
-        "loading_time": loading_s,
+        "generation_time": generator.generating.seconds,
+        "verification_time": rollout.seconds["verify"],
+        "total_time": time.monotonic() - start_time - generator.loading_s,
+        "loading_time": generator.loading_s,
     }
     costs = {row["id"]: Cost(*(row[name] for name in Cost._fields)) for row in request_rows}
-    unanswered = collector.unanswered
-    return Measurement(verified, timing, settings, blank, costs=costs, unanswered=unanswered, provenance=provenance)
+    unanswered = request_log.unanswered
+    return Measurement(
+        verified, timing, settings, blank.verified, costs=costs, unanswered=unanswered, provenance=provenance
+    )
 
 
 def _warn_of_unsuited_settings(config: schema.RaftConfig, server: Server, model: str, chat: bool) -> None:
@@ -243,7 +253,8 @@ async def _find_changes(
     stored: Provenance,
     current: Provenance,
     client: Client,
-    collector: Collector,
+    generator: Generator,
+    request_log: RequestLog,
     requests: Sequence[SampleRequest],
 ) -> Changes:
     """Return what has changed since the stored samples. To recognise the model, a few may be asked for again."""
@@ -258,6 +269,6 @@ async def _find_changes(
         answered = [(request, texts[request.id]) for request in requests if request.id in texts and not request.index]
 
         # An answer that was cut off or timed out takes longest, and says least.
-        finished = [pair for pair in answered if "lacks" not in collector.requests.get(pair[0].id, {})]
-        is_same_model = not await gives_other_answers(collector.ask_unrecorded, finished or answered)
+        finished = [pair for pair in answered if "lacks" not in request_log.rows.get(pair[0].id, {})]
+        is_same_model = not await gives_other_answers(generator, finished or answered)
     return changes if is_same_model else Changes({**changes.details, "model": []})

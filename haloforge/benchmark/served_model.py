@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from haloforge.benchmark.results import is_same_model
 from haloforge.core.records import SampleRequest
+from haloforge.generators.base import Generator, NoAnswer
 from haloforge.model.server.client import MAX_LISTED_MODELS, Client
 
 log = logging.getLogger("haloforge")
@@ -17,8 +19,6 @@ log = logging.getLogger("haloforge")
 MAX_PROBES = 5
 """How many stored greedy answers are asked for again, if the server's listing does not identify its model."""
 CLOCK_TICK_S = 1.1
-Ask = Callable[[SampleRequest], Awaitable[str | None]]
-"""Returns the text of the model's answer, or None if the server gives none."""
 
 
 async def identify_model(client: Client) -> tuple[dict[str, Any], list[str]]:
@@ -65,16 +65,17 @@ async def compare_listings(client: Client, stored: Mapping[str, Any], current: M
     return False if later.get("created") == now["created"] else None
 
 
-async def gives_other_answers(ask: Ask, answered: Sequence[tuple[SampleRequest, str]]) -> bool:
+async def gives_other_answers(generator: Generator, answered: Sequence[tuple[SampleRequest, str]]) -> bool:
     """Whether the model contradicts its stored greedy answers, of which a few are tried.
 
     Not every server repeats a greedy answer exactly. So a new answer counts only if it is given twice.
     """
     step = max(1, len(answered) // MAX_PROBES)
     for request, stored_text in answered[::step][:MAX_PROBES]:
-        text = await ask(request)
-        if text not in (None, stored_text) and text == await ask(request):
-            return True
+        with suppress(NoAnswer):
+            text = (await generator.sample(request)).text
+            if text != stored_text and text == (await generator.sample(request)).text:
+                return True
     return False
 
 

@@ -15,6 +15,8 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import MissingTool, RunStopped
 from haloforge.core.records import Sample, SampleRequest, Task, VerifiedSample
 from haloforge.engine.settings import EngineSettings
+from haloforge.evaluation.abstention import settle_abstentions
+from haloforge.evaluation.verified import collect_outcomes
 from haloforge.export import llama_cpp
 from haloforge.export.full_model import read_dtype
 from haloforge.export.source import ExportSource
@@ -34,8 +36,6 @@ from haloforge.model.rendering import (
 from haloforge.model.trl_form import decode_as_trl
 from haloforge.model.vision import count_max_images
 from haloforge.run.folders.statistics import uses_trainers_form
-from haloforge.run.rollout import metrics
-from haloforge.run.rollout.abstention import settle_abstentions
 from haloforge.stats.outcomes import Outcome
 
 Answers = Mapping[str, str]
@@ -68,7 +68,7 @@ def judge_answers(source: ExportSource, answers: Answers) -> dict[str, Outcome]:
         verified.append(VerifiedSample(sample, result))
     if source.floor is not None:
         verified = settle_abstentions(verified, source.tasks, source.floor)
-    return metrics.collect_outcomes(verified, source.tasks, source.groups)
+    return collect_outcomes(verified, source.tasks, source.groups)
 
 
 def _prepare_for_reward(tokenizer: Any, source: ExportSource, answer: RowAnswer) -> RowAnswer:

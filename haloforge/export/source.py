@@ -15,6 +15,9 @@ from haloforge.core.files import RowFile
 from haloforge.core.records import Task, VerifiedSample
 from haloforge.core.sealing import unseal_secrets
 from haloforge.data.grouping import take_with_groups
+from haloforge.evaluation.abstention import read_floor, settle_abstentions
+from haloforge.evaluation.rows import RolloutRows
+from haloforge.evaluation.verified import collect_outcomes
 from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.split import add_test_set, separate_validation
 from haloforge.jobs.preparation.tasks import keep_stored_prompts, read_all_tasks, read_tasks_for
@@ -29,9 +32,6 @@ from haloforge.run.folders.sft import STATISTICS
 from haloforge.run.folders.statistics import Checkpoint, get_provenance, get_split
 from haloforge.run.provenance import find_changed_scoring
 from haloforge.run.reports.status import read_status
-from haloforge.run.rollout import metrics
-from haloforge.run.rollout.abstention import read_floor, settle_abstentions
-from haloforge.run.rollout.rows import RolloutRows
 from haloforge.stats.interval import estimate_mean
 from haloforge.stats.outcomes import Outcome
 
@@ -179,8 +179,8 @@ def _add_scores(source: ExportSource, selected: Checkpoint, list_rows: _ListRows
     answered_ids = {answer.sample.prompt_id for answer in verified}
     tasks = {id_: task for id_, task in source.tasks.items() if id_ in answered_ids}
 
-    outcomes = metrics.collect_outcomes(verified, tasks, source.groups)
-    start_outcomes = metrics.collect_outcomes(read_answers(Checkpoint(0), tasks), tasks, source.groups)
+    outcomes = collect_outcomes(verified, tasks, source.groups)
+    start_outcomes = collect_outcomes(read_answers(Checkpoint(0), tasks), tasks, source.groups)
     greedy = estimate_mean(outcomes.values()).mean if outcomes else None
     baseline = estimate_mean(start_outcomes.values()).mean if start_outcomes else None
     return replace(source, tasks=tasks, greedy=greedy, baseline=baseline, outcomes=outcomes, floor=floor)

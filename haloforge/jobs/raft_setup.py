@@ -19,6 +19,8 @@ from haloforge.actors.tools import start_tools
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.launch import read_launch
+from haloforge.evaluation.verifier_settings import open_run_cache
+from haloforge.generators.token_episodes import EpisodeGenerator
 from haloforge.jobs.preparation.raft import PreparedRun
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch
@@ -32,8 +34,6 @@ from haloforge.run.loop.update_planning import decide_update_size, keep_update_s
 from haloforge.run.reports.curves import Curves
 from haloforge.run.reports.overview import Overview, PinnedLine
 from haloforge.run.reports.tracking import start_trackers
-from haloforge.run.rollout.token_episodes import EpisodeGenerator
-from haloforge.run.verifier_settings import open_run_cache
 from haloforge.run.versions import collect_versions
 
 log = logging.getLogger("haloforge")

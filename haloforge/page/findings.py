@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from statistics import fmean
 from typing import NamedTuple
 
+from haloforge.evaluation.abstention import choose_floor
 from haloforge.page.samples import SampleIndex
 from haloforge.page.tasks import TaskRow, name_group
 from haloforge.run.folders.statistics import (
@@ -17,7 +18,6 @@ from haloforge.run.folders.statistics import (
 )
 from haloforge.run.reports.advice import FEW_HELD_OUT
 from haloforge.run.reports.wording import SOLVED, Wording, choose_wording, word_tests
-from haloforge.run.rollout.abstention import choose_floor
 from haloforge.stats.comparison import compare_outcomes
 from haloforge.stats.outcomes import Outcome, make_outcomes
 

@@ -16,12 +16,12 @@ from statistics import fmean
 from typing import Any, NamedTuple
 
 from haloforge.core.records import ENVIRONMENT_LOST, SCORED, TOO_MANY_CALLS, UNDECIDED, is_abstention
+from haloforge.evaluation.verified import solves
 from haloforge.migrations.format import Files
 from haloforge.page.following import FollowedFile, Stamp, read_stamp
 from haloforge.page.tasks import TaskIndex
 from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.reports.skip_reasons import SKIP_REASONS
-from haloforge.run.rollout.verified import solves
 
 MAX_SAMPLES = 1_000_000
 """The number of samples at which reading a run stops, because the browser holds a row for each."""

@@ -174,7 +174,7 @@ async def run_with_model(
         stage = run.monitor.make_stage("generate & verify", 1)
         requests = run.training_tasks.make_requests(1)
         files = [run.folder.rows(1, name) for name in TRAINING_FILES]
-        rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.tasks, files)
+        rollout = await run.sample_and_verify(requests, files, stage)
         verified = rollout.verified
         tokens_per_second = rollout.tokens / rollout.seconds["generate"]
         solved = sum(answer.result.success for answer in verified)

@@ -10,6 +10,7 @@ from typing import Any
 from haloforge.config import RaftConfig
 from haloforge.core.records import Task
 from haloforge.core.sealing import seal_secrets
+from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.judge.code_digest import digest_tools_code
 from haloforge.judge.provenance import Changes, Provenance, digest_values
 from haloforge.judge.tasks.prompts import format_placeless_row
@@ -17,7 +18,6 @@ from haloforge.judge.tools import built_in
 from haloforge.judge.verifiers.describing import describe_judging
 from haloforge.judge.verifiers.installed import stamp_python_packages
 from haloforge.judge.verifiers.reward_digest import digest_users_code
-from haloforge.run.verifier_settings import build_verifier_arguments
 
 
 def describe_measurement(

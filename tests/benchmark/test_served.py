@@ -17,11 +17,11 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from haloforge.benchmark.asking import CHAT_TOKENS, Asker
 from haloforge.benchmark.comparing import compare_results
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Place, SampleRequest, Task
+from haloforge.generators.asking import CHAT_TOKENS, Asker
 from haloforge.model.server.address import parse_address
 from haloforge.model.server.client import Client
 from tests.support.chat_service import SILENT, Raw, make_completion

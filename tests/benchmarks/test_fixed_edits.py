@@ -7,9 +7,9 @@ import pytest
 from benchmarks.learning import fixed_edits
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Sample, VerifyResult
+from haloforge.evaluation.rows import make_sample_row, make_verdict_row
 from haloforge.judge.tasks.prompts import parse_prompt
 from haloforge.judge.verifiers.line_repair import LineRepairVerifier
-from haloforge.run.folders.run import make_sample_row, make_verdict_row
 from tests.support.repairs import make_row
 
 

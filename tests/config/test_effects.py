@@ -28,6 +28,7 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.records import INFRA_ERROR, Case, Task, VerifyResult
 from haloforge.engine.launch import build_common_arguments
+from haloforge.evaluation.verifier_settings import build_verifier_arguments, open_run_cache
 from haloforge.hardware.devices import GIB, Gpu
 from haloforge.hardware.formats import Device
 from haloforge.jobs import raft, sft
@@ -38,7 +39,6 @@ from haloforge.judge.verifiers import get_verifier
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.run import RaftRun
-from haloforge.run.verifier_settings import build_verifier_arguments, open_run_cache
 from haloforge.trainer.model_trainer import ModelTrainer
 from haloforge.trainer.plan import CyclePart, plan_part
 from haloforge.trainer.settings import build_raft_update, build_trainer_settings
@@ -472,7 +472,7 @@ ELSEWHERE = {
     **dict.fromkeys(
         ("episodes.max_result_characters", "episodes.timeout_s", "episodes.processes"), "judge/tools/test_runner.py"
     ),
-    "episodes.max_calls": "run/rollout/test_token_episodes.py",
+    "episodes.max_calls": "generators/test_token_episodes.py",
     "output_dir": "jobs/test_sft.py",
     "cluster.address": "actors/test_cluster.py",
     "cluster.dashboard_port": "actors/test_cluster.py",

@@ -16,7 +16,6 @@ import pytest
 from PIL import Image
 
 from haloforge.benchmark import job
-from haloforge.benchmark.definition import list_requests
 from haloforge.benchmark.figures import compute_blank_figures
 from haloforge.benchmark.forms import blank_images
 from haloforge.config import RaftConfig
@@ -249,7 +248,7 @@ def test_a_benchmark_asks_each_question_once_about_white_pictures(tmp_path):
     own(tmp_path / "own", *({"id": id_, "image": "1.png", "prompt": id_, "answer": "red"} for id_ in "ab"))
     known = load_image_tasks("own")
     benchmark = job.Benchmark(RaftConfig(), "own", known, tmp_path / "result.json", samples=0)
-    asked = [*list_requests(benchmark, blank_images({id_: (task, Form()) for id_, task in known.items()}))]
+    asked = [*benchmark.list_requests(blank_images({id_: (task, Form()) for id_, task in known.items()}))]
     assert [(one.task.id, one.task.text, one.temperature) for one in asked] == [("a", "a", 0.0), ("b", "b", 0.0)]
     assert not {picture for one in asked for picture in one.task.images} & {*known["a"].images}
 

@@ -15,13 +15,14 @@ from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.records import Case, Sample, Task, VerifyResult
+from haloforge.evaluation.rows import make_sample_row, make_verdict_row
 from haloforge.export import gguf, job, judging, llama_cpp
 from haloforge.export.modelfile import build_modelfile
 from haloforge.judge.tasks.prompts import write_prompts
 from haloforge.model.checkpoint import find_model
 from haloforge.model.infill import INFILL_FORMATS
 from haloforge.model.rendering import load_tokenizer
-from haloforge.run.folders.run import RunFolder, make_sample_row, make_verdict_row
+from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import Checkpoint, get_split
 from haloforge.run.provenance import describe_measurement
 from haloforge.stats.outcomes import make_outcomes

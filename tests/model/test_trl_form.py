@@ -122,7 +122,9 @@ def call_in_haloforge(model, task, sampled, stored_run):
     folder = RunFolder(Path(model))
     stored = {"run": {"base": model, **stored_run}, "best_cycle": None, "cycles": []}
     folder.statistics = migrations.RUN.upgrade(stored, Path(model) / "raft_statistics.json")
-    answer = RaftRun(RaftConfig(), folder, {}, {}, None, None, None).rollout_runner.make_scored_answer(sample, task)
+    answer = RaftRun(RaftConfig(), folder, {}, {}, None, None, None).rollout_runner.grader.make_scored_answer(
+        sample, task
+    )
 
     calls = []
     for spy in make_spies(calls):

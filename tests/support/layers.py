@@ -9,7 +9,7 @@ from tests.support.paths import ROOT
 GROUPS = {
     "base": ("core", "migrations", "config", "processes", "progress", "stats"),
     "judge": ("judge", "rewards"),
-    "models": ("model", "hardware", "engine", "trainer"),
+    "models": ("model", "hardware", "engine", "trainer", "generators", "evaluation"),
     "data": ("data", "demo"),
     "training": ("run", "page", "actors", "jobs"),
     "tools": ("benchmark", "export", "readiness", "registry", "assistant", "improve", "api"),

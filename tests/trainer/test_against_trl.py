@@ -16,7 +16,7 @@ from trl import GRPOConfig, GRPOTrainer
 
 from haloforge.config import RaftBlock
 from haloforge.core.records import Sample, TrainingExample
-from haloforge.run.folders.run import make_sample_row, parse_sample_row
+from haloforge.evaluation.rows import make_sample_row, parse_sample_row
 from haloforge.run.loop.training_tasks import make_training_example
 from haloforge.run.objectives import grpo
 from haloforge.trainer.batches import collate

@@ -10,24 +10,37 @@ from __future__ import annotations
 import logging
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AsyncExitStack, closing
+from itertools import takewhile
 from pathlib import Path
 
 from haloforge.core import records as r
 from haloforge.core.errors import RunStopped
 from haloforge.core.files import RowFile, hold_output
 from haloforge.core.ownership import has_rows_with, require_own_file
-from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Task, Turn, VerifyResult
+from haloforge.core.records import (
+    INFRA_ERROR,
+    PASSED,
+    Sample,
+    SampleRequest,
+    Task,
+    Turn,
+    VerifiedSample,
+    VerifyResult,
+)
 from haloforge.data.generating import get_backend
-from haloforge.data.generating.backends import Backend, TokenBudget
+from haloforge.data.generating.backends import MAX_REPLY_TOKENS, Backend, TokenBudget
 from haloforge.data.generating.local_backend import LocalBackend
 from haloforge.data.overlap import find_leaks
+from haloforge.evaluation.grading import Grader, LocalVerifier
+from haloforge.evaluation.rows import RolloutRows
+from haloforge.evaluation.sampling import RolloutRunner
+from haloforge.generators.base import NoAnswer, make_sample
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, name_function
-from haloforge.model.server.workers import run_workers
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
 from haloforge.progress.start_limit import LOADING, limit_start
@@ -93,9 +106,20 @@ class Teacher:
         self._rejected = RowFile(output.with_name(f"{output.stem}.rejected.jsonl"))
         self.kept = 0
         """The number of new rows."""
-        self.failed = Counter[str]()
-        """Counts the tasks that got no row, by reason."""
+
+        self._tasks: dict[str, Task] = {}
+        """The tasks that may still be asked, by id."""
+        self._failures: dict[str, list[str]] = {}
+        """For each task, what the teacher is told about its earlier answers."""
+        self._reasons: dict[str, str] = {}
+        """Why the last try at a task gave no row."""
+        self._thoughts: dict[str, str] = {}
         self._has_thoughts = False
+
+    @property
+    def failed(self) -> Counter[str]:
+        """Counts the tasks that were asked and got no row, by reason."""
+        return Counter(self._reasons.values())
 
     async def answer(self, tasks: Sequence[Task], at_once: int, quiet: bool = False) -> None:
         """Ask for the missing answers. Raises BadInput or MissingTool up front, and RunStopped if the service fails."""
@@ -104,36 +128,29 @@ class Teacher:
             await self._answer_pending(tasks, at_once, quiet)
 
     async def _answer_pending(self, tasks: Sequence[Task], at_once: int, quiet: bool) -> None:
-        done, failures = self._read_earlier_results()
-        given_up = {id_ for id_, tries in failures.items() if len(tries) >= TRIES}
-        pending = [task for task in tasks if task.id not in done and task.id not in given_up]
-        if not pending:
+        done, self._failures = self._read_earlier_results()
+        given_up = {id_ for id_, tries in self._failures.items() if len(tries) >= TRIES}
+        self._tasks = {task.id: task for task in tasks if task.id not in done and task.id not in given_up}
+        if not self._tasks:
             return
 
-        finished_earlier = len(tasks) - len(pending)
+        finished = len(tasks) - len(self._tasks)
         solved = len(done.intersection(task.id for task in tasks))
-
-        async def work(task: Task) -> None:
-            if not self._budget.is_used_up:
-                passed = await self._ask(task, failures.setdefault(task.id, []))
-                stage.solved += passed
-                stage.done += 1
+        runner = RolloutRunner(self, Grader(LocalVerifier(self._judge)), at_once, is_metered=True)
 
         with closing(self._rows), closing(self._rejected):
             async with show_progress(quiet) as listeners, AsyncExitStack() as stack:
                 with limit_start(self._budget.deadline, LOADING):
                     await stack.enter_async_context(self._backend)
 
-                stage = Stage(
-                    "answer",
-                    unit="answers",
-                    total=len(tasks),
-                    done=finished_earlier,
-                    cached=finished_earlier,
-                    solved=solved,
-                )
+                # Every task gets its first try before any gets a second, which is less likely to pass.
+                stage = Stage("answer", unit="answers", done=finished, cached=finished, solved=solved)
                 with listeners.during(stage):
-                    await run_workers(pending, work, at_once)
+                    while self._tasks and not self._budget.is_used_up:
+                        stage.total = stage.done + len(self._tasks)
+                        pending = dict(self._tasks)
+                        requests = self._make_requests(pending.values())
+                        await runner.fill(RolloutRows(), requests, pending, stage, on_verified=self._record)
         if self._has_thoughts:
             log.warning("the teacher's thoughts are in the rows' field %s, which is not trained on", THOUGHT_KEY)
 
@@ -162,44 +179,55 @@ class Teacher:
             failures.setdefault(row["id"], []).append(describe_try(row["reply"], row.get("hint", "")))
         return {row["id"] for row in rows}, failures
 
-    async def _ask(self, task: Task, failures: list[str]) -> bool:
-        """Ask for an answer up to TRIES times, and return whether one passed."""
-        if task.before:
-            system = task.before[0].text
-        elif task.solution:
-            system = FINAL_ANSWER_SYSTEM
-        else:
-            system = SYSTEM
-        prefill = f"\n\nBegin your answer with:\n{task.form.prefill}" if task.form.prefill else ""
+    def _make_requests(self, tasks: Iterable[Task]) -> Iterator[SampleRequest]:
+        """Yield one request for each task, while the budget lasts. The backend decides how its model samples."""
+        for task in takewhile(lambda _: not self._budget.is_used_up, tasks):
+            yield SampleRequest(
+                task.id, task, cycle=0, index=0, seed=0, temperature=0.0, max_new_tokens=MAX_REPLY_TOKENS
+            )
 
-        reason = "the limit of cost, tokens or time was reached"
-        while len(failures) < TRIES and not self._budget.is_used_up:
-            shown_failures = [] if task.solution else failures  # to say that "yes" is wrong would give away "no"
-            reply = await self._backend.ask(system, "\n\n".join([task.text, *shown_failures]) + prefill)
-            self._budget.take(reply)
-            if reply.error:  # nothing was verified, so the next command asks again
-                reason = reply.error
-                if reply.details and reason not in self.failed:
-                    log.warning("no answer to %s: %s", task.id, reply.problem)
-                self._rejected.append({"id": task.id, "reason": reply.problem, "reply": reply.text})
-                break
+    async def sample(self, request: SampleRequest) -> Sample:
+        """Ask for a task's next try. This makes the teacher a `Generator`."""
+        if self._budget.is_used_up:
+            raise NoAnswer("the limit of cost, tokens or time was reached")
 
-            text = format_as_answer(reply.text, task)
-            result = await self._judge.judge_answer(Answer(text, task))
-            if result.status == PASSED:
-                self._keep(task, text, reply.thought, tries=len(failures) + 1)
-                return True
+        task = request.task
+        reply = await self._backend.ask(*_write_prompt(task, self._failures.get(task.id, ())))
+        self._budget.take(reply)
+        if not reply.error:
+            self._thoughts[task.id] = reply.thought
+            return make_sample(request, format_as_answer(reply.text, task), "stop")
 
-            reason = result.status
-            failure = describe_failure(result)
-            hint = make_hint(result, task)
-            if result.status == INFRA_ERROR:
-                self._rejected.append({"id": task.id, "reason": failure, "reply": text})
-                raise RunStopped(f"the answer to {task.id} was not verified: {failure}; the same command continues")
-            self._rejected.append({"id": task.id, "failure": failure, "hint": hint, "reply": text})
-            failures.append(describe_try(text, hint))
-        self.failed[reason] += 1
-        return False
+        # Nothing is verified, so the next command asks again.
+        if reply.details and reply.error not in self._reasons.values():
+            log.warning("no answer to %s: %s", task.id, reply.problem)
+        self._rejected.append({"id": task.id, "reason": reply.problem, "reply": reply.text})
+        self._reasons[task.id] = reply.error
+        del self._tasks[task.id]
+        raise NoAnswer(reply.problem)
+
+    def _record(self, judged: VerifiedSample) -> None:
+        """Write a verified answer to one of the two files. A task with a try left stays among those to ask."""
+        task = self._tasks.pop(judged.sample.prompt_id)
+        text = judged.sample.text
+        result = judged.result
+        thought = self._thoughts.pop(task.id)
+        failures = self._failures.setdefault(task.id, [])
+        if result.status == PASSED:
+            self._reasons.pop(task.id, None)
+            return self._keep(task, text, thought, tries=len(failures) + 1)
+
+        failure = describe_failure(result)
+        if result.status == INFRA_ERROR:
+            self._rejected.append({"id": task.id, "reason": failure, "reply": text})
+            raise RunStopped(f"the answer to {task.id} was not verified: {failure}; the same command continues")
+
+        hint = make_hint(result, task)
+        self._rejected.append({"id": task.id, "failure": failure, "hint": hint, "reply": text})
+        self._reasons[task.id] = result.status
+        failures.append(describe_try(text, hint))
+        if len(failures) < TRIES:
+            self._tasks[task.id] = task
 
     def _keep(self, task: Task, text: str, thought: str, tries: int) -> None:
         messages = format_messages((*task.before, Turn("user", task.text), Turn("assistant", text)))
@@ -212,6 +240,20 @@ class Teacher:
 
         self._rows.append(row)
         self.kept += 1
+
+
+def _write_prompt(task: Task, failures: Sequence[str]) -> tuple[str, str]:
+    """Return the system prompt and the question for a try after these failures."""
+    if task.before:
+        system = task.before[0].text
+    elif task.solution:
+        system = FINAL_ANSWER_SYSTEM
+    else:
+        system = SYSTEM
+
+    shown_failures = () if task.solution else failures  # to say that "yes" is wrong would give away "no"
+    prefill = f"\n\nBegin your answer with:\n{task.form.prefill}" if task.form.prefill else ""
+    return system, "\n\n".join([task.text, *shown_failures]) + prefill
 
 
 def format_as_answer(reply: str, task: Task) -> str:

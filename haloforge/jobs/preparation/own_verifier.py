@@ -8,10 +8,10 @@ from contextlib import closing
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import INFRA_ERROR, Answer, Task
+from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.tools import try_episode
 from haloforge.judge.judge import Judge
 from haloforge.judge.verifiers.custom import names_users_own
-from haloforge.run.verifier_settings import build_verifier_arguments
 
 log = logging.getLogger("haloforge")
 

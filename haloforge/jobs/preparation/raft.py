@@ -15,6 +15,7 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ProjectForm, Task, TrainingExample
 from haloforge.data.history import HISTORY_FILE, Role, TaskHistory, convert_row
+from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.jobs.preparation.commits import pin_data_sets
@@ -56,7 +57,6 @@ from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.objectives import find_objective
 from haloforge.run.provenance import describe_measurement, find_changed_scoring
 from haloforge.run.reports.tracking import require_trackers
-from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.sft_rows import SftRow
 from haloforge.trainer.targets import check_lora_settings
 

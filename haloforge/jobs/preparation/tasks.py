@@ -21,6 +21,7 @@ from haloforge.data.history import TaskHistory
 from haloforge.data.overlap import find_leaks
 from haloforge.demo.builtin import find_builtin_demo, find_builtin_file
 from haloforge.demo.folder import DemoFolder
+from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.split import add_test_set, draw_split, drop_seen_tasks, find_seen_tasks
 from haloforge.jobs.preparation.stored_tasks import StoredTasks
@@ -31,7 +32,6 @@ from haloforge.judge.verifiers.registry import choose_unread
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET, RunFolder
 from haloforge.run.folders.statistics import Split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
-from haloforge.run.verifier_settings import build_verifier_arguments
 from haloforge.trainer.sft_rows import read_sft_rows
 
 log = logging.getLogger("haloforge")

@@ -11,6 +11,8 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Episode, Task
+from haloforge.evaluation.verifier_settings import build_verifier_arguments
+from haloforge.generators.episodes import build_tool_settings
 from haloforge.judge.tools import environment_reward
 from haloforge.judge.tools.built_in import BuiltInTools
 from haloforge.judge.tools.definitions import UsersTools
@@ -19,8 +21,6 @@ from haloforge.judge.verifiers.registry import choose_unread
 from haloforge.model.rendering import shows_schemas
 from haloforge.model.tool_calls import CallParser
 from haloforge.model.tool_results import ResultEncoder
-from haloforge.run.rollout.episodes import build_tool_settings
-from haloforge.run.verifier_settings import build_verifier_arguments
 
 log = logging.getLogger("haloforge")
 

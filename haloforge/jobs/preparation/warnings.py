@@ -11,6 +11,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.demo.folder import DemoStart
+from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.prompt_language import describe_missing_hints
 from haloforge.jobs.preparation.raft import PreparedRun
 from haloforge.judge.answers.detect import languages_of
@@ -20,7 +21,6 @@ from haloforge.judge.verifiers.custom import is_custom
 from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.run.objectives import find_objective
 from haloforge.run.reports.advice import FEW_HELD_OUT, FEW_VALIDATION, explain_few_held_out, explain_few_validation
-from haloforge.run.verifier_settings import build_verifier_arguments
 
 log = logging.getLogger("haloforge")
 

@@ -59,6 +59,11 @@ class Reply:
         return list(self.message.get("tool_calls") or ())
 
     @property
+    def is_answer(self) -> bool:
+        """Whether it counts for or against the model. Otherwise the server has failed."""
+        return self.error in (None, *MODELS_FAULTS)
+
+    @property
     def problem(self) -> str:
         """Why the reply is incomplete, followed by the server's message."""
         return ": ".join(filter(None, (self.error, self.details)))

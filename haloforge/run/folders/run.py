@@ -9,7 +9,6 @@ statistics.py defines what is stored.
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 import shutil
 import time
@@ -21,7 +20,6 @@ from haloforge import migrations
 from haloforge.core.files import RowFile
 from haloforge.core.fingerprints import fingerprint
 from haloforge.core.ownership import has_content
-from haloforge.core.records import Episode, ImageFile, Sample, Seen, VerifyResult
 from haloforge.migrations.format import Files
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders import layouts
@@ -259,45 +257,3 @@ class RunFolder(OutputFolder):
         """Remove a symlink that `link` created, if it exists."""
         if (self.path / name).is_symlink():
             (self.path / name).unlink()
-
-
-def _read_fields(record: Sample | VerifyResult) -> dict[str, Any]:
-    """Return the record's fields as a dict, without the deep copy of every token that `dataclasses.asdict` makes."""
-    return {name: getattr(record, name) for name in record.__dataclass_fields__}
-
-
-def make_sample_row(sample: Sample, prompt_text: str) -> dict[str, Any]:
-    row = _read_fields(sample)
-    row["completion"] = row.pop("text")
-    row["seen"] = sample.seen and dataclasses.asdict(sample.seen)
-    row["episode"] = sample.episode and dataclasses.asdict(sample.episode)
-    for name in ("seen", "bare_prompt_token_ids", "logprobs", "loss_mask", "episode"):
-        if row[name] is None:
-            del row[name]
-    if sample.logprobs is None:
-        del row["logprobs_temperature"]
-    return {"id": row.pop("id"), "prompt": prompt_text, **row}
-
-
-def parse_sample_row(row: dict[str, Any]) -> Sample:
-    fields = {f.name: row[f.name] for f in dataclasses.fields(Sample) if f.name in row}
-    fields["text"] = row["completion"]
-    fields["prompt_token_ids"] = tuple(row["prompt_token_ids"])
-    fields["token_ids"] = tuple(row["token_ids"])
-    fields |= {name: tuple(row[name]) for name in ("bare_prompt_token_ids", "logprobs", "loss_mask") if row.get(name)}
-    if seen := row.get("seen"):
-        fields["seen"] = Seen(tuple(ImageFile(**image) for image in seen["images"]), tuple(seen["token_ids"]))
-    if episode := row.get("episode"):
-        fields["episode"] = Episode(**episode | {"messages": tuple(episode["messages"])})
-    return Sample(**fields)
-
-
-def make_verdict_row(sample: Sample, prompt_text: str, result: VerifyResult) -> dict[str, Any]:
-    row = {"id": sample.id, "prompt": prompt_text, "completion": sample.text, **_read_fields(result)}
-    if episode := sample.episode:
-        row["episode"] = {"observation": episode.observation, "messages": episode.messages, "end": sample.finish_reason}
-    return row
-
-
-def parse_verdict_row(row: dict[str, Any]) -> VerifyResult:
-    return VerifyResult(**{f.name: row[f.name] for f in dataclasses.fields(VerifyResult) if f.name in row})

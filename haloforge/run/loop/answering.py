@@ -14,11 +14,13 @@ from haloforge.config.deadline import Deadline, TimeIsUp, keep_deadline
 from haloforge.core.files import RowFile, format_json_line, write_text
 from haloforge.core.records import SampleRequest, Task, VerifiedSample
 from haloforge.engine.seeds import derive_seed
+from haloforge.evaluation.evaluate import evaluate
+from haloforge.evaluation.rows import RolloutRows
+from haloforge.evaluation.sampling import RolloutRunner
+from haloforge.progress.stages import Stage
 from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.weight_sync import WeightSync
-from haloforge.run.rollout.rows import RolloutRows
-from haloforge.run.rollout.sampling import RolloutRunner
 
 StageName = Literal["validate", "evaluate"]
 
@@ -68,18 +70,15 @@ class Answering:
         """
         tasks = {request.task.id: request.task for request in requests}
         stage = self.monitor.make_stage(name, checkpoint.cycle, total=len(requests))
-        runner = replace(self.runner, in_flight=self.config.in_flight)  # one engine answers all of them
 
         start_time = time.monotonic()
         try:
             async with keep_deadline(self.deadline), self.weights.pin_checkpoint(checkpoint):
-                with self.monitor.sheet.spend("evaluate"):
-                    rollout = await runner.run_stage(stage, self.monitor.progress, requests, tasks, files)
+                return await self._evaluate(tasks, requests, files, stage)
         except TimeIsUp:
             return _keep_finished_beginning(requests, files)
         finally:
             self._seconds[name, checkpoint] += time.monotonic() - start_time
-        return rollout.verified
 
     async def score_stored(
         self, name: StageName, checkpoint: Checkpoint, tasks: Mapping[str, Task], files: Sequence[RowFile]
@@ -93,10 +92,24 @@ class Answering:
         ]
         stage = self.monitor.make_stage(name, checkpoint.cycle, total=len(requests))
 
-        # The runner finds a sample for each request, so it generates nothing.
+        # Each request has its sample already, so nothing is generated.
         async with keep_deadline(self.deadline):
-            with self.monitor.sheet.spend("evaluate"):
-                rollout = await self.runner.run_stage(stage, self.monitor.progress, requests, tasks, files)
+            return await self._evaluate(tasks, requests, files, stage)
+
+    async def _evaluate(
+        self, tasks: Mapping[str, Task], requests: Sequence[SampleRequest], files: Sequence[RowFile], stage: Stage
+    ) -> list[VerifiedSample]:
+        with self.monitor.sheet.spend("evaluate"):
+            rollout = await evaluate(
+                self.runner.generator,
+                self.runner.grader,
+                tasks,
+                requests,
+                in_flight=self.config.in_flight,  # one engine answers all of them
+                files=files,
+                stage=stage,
+                progress=self.monitor.progress,
+            )
         return rollout.verified
 
 

@@ -16,7 +16,10 @@ import numpy as np
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import TimeIsUp
 from haloforge.core.records import UNDECIDED, Task, VerifyResult
-from haloforge.run.folders.run import VALIDATION_SET, RunFolder, parse_verdict_row
+from haloforge.evaluation.abstention import measure_unscored, read_floor, settle_abstention
+from haloforge.evaluation.rows import parse_verdict_row
+from haloforge.evaluation.verified import compute_score
+from haloforge.run.folders.run import VALIDATION_SET, RunFolder
 from haloforge.run.folders.statistics import (
     Checkpoint,
     CheckpointEntry,
@@ -34,8 +37,6 @@ from haloforge.run.loop.held_out import HeldOut
 from haloforge.run.loop.resuming import find_average
 from haloforge.run.loop.training_tasks import parse_prompt_id
 from haloforge.run.reports.tables import note_unscored
-from haloforge.run.rollout.abstention import measure_unscored, read_floor, settle_abstention
-from haloforge.run.rollout.verified import compute_score
 from haloforge.stats.comparison import compare_outcomes
 from haloforge.stats.interval import estimate_mean
 from haloforge.stats.outcomes import Outcome, make_outcomes

@@ -20,12 +20,10 @@ from typing import Any
 
 from haloforge.core.files import make_folder, sync_paths
 from haloforge.core.records import Sample, TrainingExample
+from haloforge.evaluation.rows import RolloutRows, make_verdict_row, parse_sample_row
+from haloforge.evaluation.sampling import Rollout
 from haloforge.model.prompt_format import record_prompt_format
-from haloforge.run.folders.run import (
-    TRAINING_FILES,
-    make_verdict_row,
-    parse_sample_row,
-)
+from haloforge.run.folders.run import TRAINING_FILES
 from haloforge.run.folders.statistics import UpdateEntry
 from haloforge.run.loop.partial_rollouts import PartialRollouts
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
@@ -33,8 +31,6 @@ from haloforge.run.loop.resuming import is_adapter_whole
 from haloforge.run.loop.sources.base import SampleSource
 from haloforge.run.loop.training_tasks import format_sample_id, make_training_example
 from haloforge.run.objectives import Selection
-from haloforge.run.rollout.rows import RolloutRows
-from haloforge.run.rollout.sampling import Rollout
 from haloforge.trainer.model_trainer import TRAINING_STATE
 
 

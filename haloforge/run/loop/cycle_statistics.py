@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from typing import cast
 
+from haloforge.evaluation.sampling import Rollout
+from haloforge.evaluation.verified import find_good
+from haloforge.run import metrics
 from haloforge.run.eligibility import count_unfinished
 from haloforge.run.folders.statistics import CycleEntry, StageSeconds, UpdateEntry, list_reward_changes
 from haloforge.run.loop.cycle import Cycle
@@ -12,9 +15,6 @@ from haloforge.run.loop.policy import DECIDED
 from haloforge.run.loop.selection import mark_overlong
 from haloforge.run.loop.update_planning import Update
 from haloforge.run.objectives import Selection
-from haloforge.run.rollout import metrics
-from haloforge.run.rollout.sampling import Rollout
-from haloforge.run.rollout.verified import find_good
 
 
 def describe_update(cycle: Cycle, update: Update, rollout: Rollout, selection: Selection) -> UpdateEntry:
@@ -40,7 +40,7 @@ def describe_update(cycle: Cycle, update: Update, rollout: Rollout, selection: S
         "left_out": dict(selection.left_out.most_common()),
         "unfinished": dict(sorted(unfinished.items())),
         "tokens": rollout.tokens,
-        "seconds": {**rollout.seconds, "train": 0.0},
+        "seconds": cast(StageSeconds, {**rollout.seconds, "train": 0.0}),
         "report": {},
         "observed": measured["observed"],
         "decided": {name: getattr(update, name) for name in DECIDED},

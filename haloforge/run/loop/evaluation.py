@@ -16,7 +16,10 @@ from haloforge.config.deadline import TimeIsUp
 from haloforge.config.raft import EvaluationBlock
 from haloforge.core.files import RowFile, format_json_line, write_text
 from haloforge.core.records import SampleRequest, Task, VerifiedSample
+from haloforge.evaluation.abstention import measure_unscored, read_floor, settle_abstentions
+from haloforge.evaluation.verified import get_score, select_decided
 from haloforge.progress.time_sheet import WALL_CLOCK
+from haloforge.run import metrics
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import (
     Checkpoint,
@@ -33,9 +36,6 @@ from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.sources.curriculum import Curriculum
 from haloforge.run.loop.training_tasks import shuffle_ids
 from haloforge.run.reports.tables import note_unscored
-from haloforge.run.rollout import metrics
-from haloforge.run.rollout.abstention import measure_unscored, read_floor, settle_abstentions
-from haloforge.run.rollout.verified import get_score, select_decided
 
 log = logging.getLogger("haloforge")
 

@@ -13,6 +13,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
 from haloforge.core.records import NO_CODE, UNDECIDED, SampleRequest, Task, VerifiedSample
+from haloforge.evaluation.verified import find_good, group_by_prompt
 from haloforge.model.metadata import read_json_object
 from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import FORECAST_FILES
@@ -20,10 +21,9 @@ from haloforge.run.loop.protocols import Trainer
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.training_tasks import TrainingTasks, make_training_example
 from haloforge.run.loop.weight_sync import WeightSync
+from haloforge.run.metrics import count_prompt_outcomes, list_prompt_rewards, name_criterion
 from haloforge.run.reports.advice import list_obstacles
 from haloforge.run.reports.wording import choose_wording
-from haloforge.run.rollout.metrics import count_prompt_outcomes, list_prompt_rewards, name_criterion
-from haloforge.run.rollout.verified import find_good, group_by_prompt
 
 FORECAST_FILE = "forecast.json"
 TRAINING_TO_SCORING_RATIO = 3.0
@@ -95,7 +95,7 @@ async def forecast(run: RaftRun, seconds: float) -> Forecast:
     start_time = time.monotonic()
     requests = _make_requests_until(start_time + seconds, run.training_tasks)
     files = [run.folder.rows(1, name) for name in FORECAST_FILES]
-    rollout = await run.rollout_runner.run_stage(stage, run.progress, requests, run.tasks, files)
+    rollout = await run.sample_and_verify(requests, files, stage)
     verified = rollout.verified
 
     per_sample_s = (time.monotonic() - start_time) / max(1, stage.done - stage.cached)

@@ -6,7 +6,7 @@ from collections import defaultdict
 
 from haloforge.core.files import RowFile, sync_paths
 from haloforge.core.records import Sample
-from haloforge.run.folders.run import make_sample_row, parse_sample_row
+from haloforge.evaluation.rows import make_sample_row, parse_sample_row
 
 
 class PartialRollouts:

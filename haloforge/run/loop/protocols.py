@@ -1,4 +1,4 @@
-"""What the loop needs of a generator and a trainer. The verifier's protocol is in haloforge.run.rollout.sampling.
+"""What the loop needs of a generator and a trainer. The verifier's protocol is in haloforge.evaluation.grading.
 
 actors/ implements all three with Ray, and the unit tests with fakes.
 """
@@ -11,14 +11,14 @@ from typing import Literal, Protocol
 
 from haloforge.core.records import TrainingExample
 from haloforge.engine.sync_check import ExactReport, MergedModel
-from haloforge.run.rollout import sampling
+from haloforge.generators import base
 from haloforge.trainer.plan import CyclePart
 
 UPDATE_REPORT_FILE = "update_report.json"
 """The file in an adapter's folder that describes the training that produced it."""
 
 
-class Generator(sampling.Generator, Protocol):
+class Generator(base.Generator, Protocol):
     """Generates and scores tokens with the base model, or with the adapter that was loaded last.
 
     If it takes turns with the trainer on one GPU, `sleep` frees the memory and `wake` reloads the same weights.

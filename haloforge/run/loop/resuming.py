@@ -7,10 +7,11 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from haloforge.core.records import Answer, Task
+from haloforge.evaluation.rows import parse_verdict_row
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.model.checkpoint import is_whole
 from haloforge.model.metadata import read_json_object
-from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RolloutFiles, RunFolder, parse_verdict_row
+from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RolloutFiles, RunFolder
 from haloforge.run.folders.statistics import list_reward_changes
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.training_tasks import parse_prompt_id

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -12,9 +12,15 @@ from pathlib import Path
 
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline, TimeIsUp
-from haloforge.core.records import Task, TrainingExample
+from haloforge.core.files import RowFile
+from haloforge.core.records import SampleRequest, Task, TrainingExample
+from haloforge.evaluation.evaluate import evaluate
+from haloforge.evaluation.grading import Grader, Verifier
+from haloforge.evaluation.sampling import Rollout, RolloutRunner
+from haloforge.evaluation.verifier_settings import load_trl_decoder
+from haloforge.generators.base import Generator as Sampler
 from haloforge.judge.verdicts.cache import VerdictCache
-from haloforge.progress.stages import ProgressListener
+from haloforge.progress.stages import ProgressListener, Stage
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import VALIDATION_SET, RunFolder
 from haloforge.run.folders.statistics import REWARD, uses_trainers_form
@@ -37,9 +43,6 @@ from haloforge.run.loop.stopping import announce_end
 from haloforge.run.loop.training import Training
 from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.weight_sync import WeightSync
-from haloforge.run.rollout.sampling import Generator as Sampler
-from haloforge.run.rollout.sampling import RolloutRunner, Verifier
-from haloforge.run.verifier_settings import load_trl_decoder
 
 log = logging.getLogger("haloforge")
 
@@ -108,7 +111,8 @@ class RaftRun:
         decoder = None
         if uses_trainers_form(self.folder.statistics):
             decoder = load_trl_decoder(self.config, self.folder.statistics["run"]["base"])
-        return RolloutRunner(self.generator, self.verifier, self.cache, in_flight, max_faults, decoder, self.episodes)
+        grader = Grader(self.verifier, self.cache, max_faults, decoder)
+        return RolloutRunner(self.episodes or self.generator, grader, in_flight, has_episodes=bool(self.episodes))
 
     @cached_property
     def weights(self) -> WeightSync:
@@ -149,6 +153,22 @@ class RaftRun:
     @cached_property
     def evaluator(self) -> Evaluator:
         return Evaluator(self.evaluated_tasks, self.answering, self.curriculum, self.config, self.folder, self.monitor)
+
+    async def sample_and_verify(
+        self, requests: Iterable[SampleRequest], files: Sequence[RowFile], stage: Stage
+    ) -> Rollout:
+        """Answer requests for training tasks outside a cycle, with the weights that the engines have."""
+        runner = self.rollout_runner
+        return await evaluate(
+            runner.generator,
+            runner.grader,
+            self.tasks,
+            requests,
+            in_flight=runner.in_flight,
+            files=files,
+            stage=stage,
+            progress=self.progress,
+        )
 
     def get_training_deadline(self, margin: float = MEASUREMENT_MARGIN) -> Deadline | None:
         """Return when training must end, so that the last validation and the test of the selected model still fit."""

@@ -10,10 +10,10 @@ from collections.abc import Mapping, Sequence
 
 from haloforge.config import RaftBlock
 from haloforge.core.records import Task, VerifiedSample
+from haloforge.evaluation.verified import group_by_prompt, is_solved
 from haloforge.run.loop.update_planning import Update
 from haloforge.run.objectives import Selection, find_objective
 from haloforge.run.reports import skip_reasons
-from haloforge.run.rollout.verified import group_by_prompt, is_solved
 
 
 def select_samples(

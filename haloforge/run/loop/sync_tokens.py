@@ -15,7 +15,8 @@ from dataclasses import replace
 from haloforge.core.records import Form, SampleRequest, Task, TrainingExample
 from haloforge.engine.seeds import derive_seed
 from haloforge.engine.sync_check import RELIABLE_TOKENS, DecodedToken
-from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RunFolder, parse_sample_row
+from haloforge.evaluation.rows import parse_sample_row
+from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RunFolder
 from haloforge.run.loop.protocols import Generator
 from haloforge.run.loop.training_tasks import make_training_example
 

@@ -8,10 +8,10 @@ from functools import partial
 
 from haloforge.config import RaftBlock
 from haloforge.core.records import UNDECIDED, Task, VerifiedSample
+from haloforge.evaluation.verified import sort_by_prompt
 from haloforge.run.eligibility import list_rewards
 from haloforge.run.objectives import Objective, Selection
 from haloforge.run.reports import skip_reasons
-from haloforge.run.rollout.verified import sort_by_prompt
 from haloforge.trainer.loss import ClippedPolicyGradient
 
 Advantages = Callable[[Sequence[float]], list[float]]

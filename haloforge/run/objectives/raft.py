@@ -8,10 +8,10 @@ from collections.abc import Mapping, Sequence
 
 from haloforge.config import RaftBlock
 from haloforge.core.records import Task, VerifiedSample
+from haloforge.evaluation.verified import drop_duplicates, group_by_prompt, hash_sample, sort_by_prompt
 from haloforge.run.eligibility import find_skip_reasons, score_sample
 from haloforge.run.objectives import Objective, Selection
 from haloforge.run.reports import skip_reasons
-from haloforge.run.rollout.verified import drop_duplicates, group_by_prompt, hash_sample, sort_by_prompt
 from haloforge.trainer.loss import CrossEntropy
 
 ROUNDING = 1e-9

@@ -43,13 +43,13 @@ def questions(service):
 
 def test_what_passes_is_a_row_to_fine_tune_on_and_a_failure_gets_one_more_try(service, tmp_path):
     tasks = write(tmp_path / "tasks.jsonl", *TASKS)
-    service.replies = [program("2 * n"), program("n / 0"), program("n * n"), program("n"), program("n + 1")]
+    service.replies = [program("2 * n"), program("n / 0"), program("n"), program("n * n"), program("n + 1")]
     done = answer(service, tasks)
     assert done.exit_code == 0, done.output
     assert "2 new rows" in done.output
     assert "not solved: 1 ×" in done.output
-    assert "n / 0" in questions(service)[2]
-    assert "ZeroDivisionError" in questions(service)[2]
+    assert "n / 0" in questions(service)[3]
+    assert "ZeroDivisionError" in questions(service)[3]
     assert [(row.prompt, row.completion) for row in read_sft_rows(tmp_path / "tasks.answers.jsonl")] == [
         (TASKS["double"]["prompt"], program("2 * n")),
         (TASKS["square"]["prompt"], program("n * n")),

@@ -16,12 +16,12 @@ import pytest
 
 from haloforge.config import RaftConfig
 from haloforge.core.records import Answer, Case, Checker, Task, VerifyResult
+from haloforge.evaluation.verifier_settings import open_run_cache
 from haloforge.judge.code_digest import VERIFIER_PARTS, digest_code, digest_verifier_code
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verdicts.store import VerdictStore, locate_store
 from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.cache_keys import describe_circumstances
-from haloforge.run.verifier_settings import open_run_cache
 
 TASK = Task("double", "double n", "c", (Case("2\n", "4\n"),), entry_point="f", metadata={"note": 1})
 PASSED = VerifyResult(True, 1.0, "1 of 1 cases", None, {"language": "c", "node": "10.0.0.7"}, "passed", 1, 1, 0.25)

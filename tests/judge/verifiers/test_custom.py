@@ -16,12 +16,12 @@ from haloforge.commands.config import check_verifier
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.records import Answer, Sample, Task
+from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.tasks import read_all_tasks
 from haloforge.judge import sandbox
 from haloforge.judge.judge import Judge
 from haloforge.judge.verifiers import Verifier, VerifyResult, check_ready, custom, get_verifier, verdict
-from haloforge.run.rollout.metrics import summarise_samples
-from haloforge.run.verifier_settings import build_verifier_arguments
+from haloforge.run.metrics import summarise_samples
 from tests.support.fakes import judged
 
 SHORT = """from haloforge.judge.verifiers import Verifier, VerifyResult

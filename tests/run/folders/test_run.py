@@ -10,14 +10,8 @@ import sys
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.run.folders.run import (
-    RowFile,
-    RunFolder,
-    make_sample_row,
-    make_verdict_row,
-    parse_sample_row,
-    parse_verdict_row,
-)
+from haloforge.evaluation.rows import make_sample_row, make_verdict_row, parse_sample_row, parse_verdict_row
+from haloforge.run.folders.run import RowFile, RunFolder
 from tests.support.fakes import judged
 
 

@@ -8,11 +8,11 @@ from typing import Any
 
 from haloforge.core.records import Sample, SampleRequest, VerifiedSample
 from haloforge.engine.seeds import derive_seed
+from haloforge.evaluation.rows import RolloutRows
 from haloforge.run.folders.statistics import CycleEntry, UpdateEntry
 from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import CyclePlan, Update, list_updates
 from haloforge.run.objectives import Selection
-from haloforge.run.rollout.rows import RolloutRows
 
 
 class SampleSource(ABC):

@@ -11,6 +11,8 @@ from collections.abc import Sequence
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import VerifiedSample
+from haloforge.evaluation.rows import RolloutRows
+from haloforge.evaluation.verified import drop_duplicates, hash_sample, sort_by_prompt
 from haloforge.run.folders.run import TRAINING_FILES, RunFolder
 from haloforge.run.folders.statistics import UpdateEntry, get_provenance
 from haloforge.run.loop.policy import SamplingPolicy
@@ -20,8 +22,6 @@ from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import CyclePlan, Update, read_update_size
 from haloforge.run.objectives import Selection
 from haloforge.run.reports import skip_reasons
-from haloforge.run.rollout.rows import RolloutRows
-from haloforge.run.rollout.verified import drop_duplicates, hash_sample, sort_by_prompt
 
 log = logging.getLogger("haloforge")
 

@@ -11,6 +11,8 @@ from typing import Any, NamedTuple
 
 from haloforge.config.schedule import decay_rate
 from haloforge.core.records import Sample, SampleRequest, VerifiedSample
+from haloforge.evaluation.rows import RolloutRows
+from haloforge.run import metrics
 from haloforge.run.eligibility import list_rewards
 from haloforge.run.folders.run import FORECAST_FILES
 from haloforge.run.folders.statistics import REWARD, CycleEntry, UpdateEntry, count_rollbacks
@@ -21,8 +23,6 @@ from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import CyclePlan, Update, plan_sampling
 from haloforge.run.objectives import Selection
 from haloforge.run.reports.tables import describe_calls, format_share
-from haloforge.run.rollout import metrics
-from haloforge.run.rollout.rows import RolloutRows
 
 log = logging.getLogger("haloforge")
 

@@ -12,9 +12,9 @@ from haloforge.run.folders.statistics import CycleEntry
 from haloforge.run.loop.sources.base import SampleSource
 from haloforge.run.loop.training_tasks import TrainingTasks, format_sample_id
 from haloforge.run.loop.update_planning import CyclePlan, Update, split_evenly
+from haloforge.run.metrics import tally_samples
 from haloforge.run.objectives import Selection
 from haloforge.run.objectives.raft import select_best
-from haloforge.run.rollout.metrics import tally_samples
 
 MAX_UPDATE_REFERENCES = 256
 """The most reference solutions in an update. Validation runs only between updates, and must see harm early."""

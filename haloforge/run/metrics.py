@@ -1,8 +1,7 @@
-"""Rates and counts of verified samples, and a clock that measures how long something was busy."""
+"""A run's rates and counts of verified samples, as its statistics store them."""
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from statistics import fmean
@@ -19,8 +18,8 @@ from haloforge.core.records import (
     Task,
     VerifiedSample,
 )
-from haloforge.run.folders.statistics import REWARD, CycleEntry, EpisodeFigures, Evaluation
-from haloforge.run.rollout.verified import (
+from haloforge.evaluation.verified import (
+    collect_outcomes,
     drop_duplicates,
     find_good,
     get_score,
@@ -28,8 +27,8 @@ from haloforge.run.rollout.verified import (
     is_solved_leniently,
     select_decided,
 )
+from haloforge.run.folders.statistics import REWARD, CycleEntry, EpisodeFigures, Evaluation
 from haloforge.stats.interval import estimate_mean
-from haloforge.stats.outcomes import Outcome, make_outcomes
 
 
 def name_criterion(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> str:
@@ -175,16 +174,6 @@ def count_by_node(verified: Sequence[VerifiedSample]) -> dict[str, int]:
     return _count(judged.result.metadata.get("node") for judged in verified if not judged.result.cached)
 
 
-def collect_outcomes(
-    verified: Sequence[VerifiedSample], tasks: Mapping[str, Task], groups: Mapping[str, Hashable]
-) -> dict[str, Outcome]:
-    """Return the outcome of each prompt that has a verdict. Its samples are correlated, so their mean is its score."""
-    scores = {}
-    for id_, samples in group_by_prompt(select_decided(verified)).items():
-        scores[id_] = fmean(get_score(judged, tasks[id_]) for judged in samples)
-    return make_outcomes(scores, groups)
-
-
 def summarise_evaluation(
     verified: Sequence[VerifiedSample], tasks: Mapping[str, Task], groups: Mapping[str, Hashable]
 ) -> Evaluation:
@@ -223,27 +212,3 @@ def summarise_evaluation(
 
 def ratio(part: float, whole: float) -> float | None:
     return part / whole if whole else None
-
-
-class BusyClock:
-    """Counts the seconds during which at least one `with` block is active. Overlaps count once."""
-
-    def __init__(self) -> None:
-        self._finished_s = 0.0
-        self._active = 0
-        self._busy_since = 0.0
-
-    def __enter__(self) -> BusyClock:
-        if self._active == 0:
-            self._busy_since = time.monotonic()
-        self._active += 1
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._active -= 1
-        if self._active == 0:
-            self._finished_s += time.monotonic() - self._busy_since
-
-    @property
-    def seconds(self) -> float:
-        return self._finished_s + (time.monotonic() - self._busy_since if self._active else 0.0)

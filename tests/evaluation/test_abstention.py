@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 
 from haloforge.core.records import UNKNOWN
+from haloforge.evaluation.abstention import choose_floor
 from haloforge.judge.provenance import Changes, Provenance
 from haloforge.run.loop.remeasuring import keep_provenance
 from haloforge.run.reports.tables import markdown
-from haloforge.run.rollout.abstention import choose_floor
 from tests.support.fake_runs import Following, make_scored, make_small, make_tasks, play, read_ending, validate_on
 from tests.support.fakes import FakeVerifier, prompt
 

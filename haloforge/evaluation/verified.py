@@ -5,10 +5,11 @@ from __future__ import annotations
 import hashlib
 import statistics
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
 
 from haloforge.core.records import COMPILED, PASSED, SCORED, UNDECIDED, Task, VerifiedSample
+from haloforge.stats.outcomes import Outcome, make_outcomes
 
 
 def is_solved(judged: VerifiedSample, task: Task) -> bool:
@@ -78,3 +79,13 @@ def group_by_prompt(verified: Sequence[VerifiedSample]) -> dict[str, list[Verifi
 
 def sort_by_prompt(verified: Sequence[VerifiedSample]) -> list[VerifiedSample]:
     return sorted(verified, key=lambda judged: (judged.sample.prompt_id, judged.sample.index))
+
+
+def collect_outcomes(
+    verified: Sequence[VerifiedSample], tasks: Mapping[str, Task], groups: Mapping[str, Hashable]
+) -> dict[str, Outcome]:
+    """Return the outcome of each prompt that has a verdict. Its samples are correlated, so their mean is its score."""
+    scores = {}
+    for id_, samples in group_by_prompt(select_decided(verified)).items():
+        scores[id_] = statistics.fmean(get_score(judged, tasks[id_]) for judged in samples)
+    return make_outcomes(scores, groups)

@@ -9,19 +9,19 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Form, Sample, SampleRequest, Turn
-from haloforge.judge.importers.guesses.messages import add_thought
-from haloforge.judge.tools.runner import Tools
-from haloforge.model import rendering
-from haloforge.model.tool_calls import CallParser
-from haloforge.model.tool_results import ResultEncoder
-from haloforge.run.rollout.episodes import (
+from haloforge.generators.base import Generator
+from haloforge.generators.episodes import (
     ModelTurn,
     find_attempts_in_text,
     make_unread_attempt,
     play_episode,
     read_attempt,
 )
-from haloforge.run.rollout.sampling import Generator
+from haloforge.judge.importers.guesses.messages import add_thought
+from haloforge.judge.tools.runner import Tools
+from haloforge.model import rendering
+from haloforge.model.tool_calls import CallParser
+from haloforge.model.tool_results import ResultEncoder
 
 
 class EpisodeGenerator:

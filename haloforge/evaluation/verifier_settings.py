@@ -1,4 +1,4 @@
-"""What a run's config means for its verifiers and its verdict cache."""
+"""What a config means for its verifiers and its verdict cache."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any
 from haloforge.config import RaftConfig, VerifierBlock
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Sample, TrlCompletion
+from haloforge.judge.judge import Judge
 from haloforge.judge.verdicts import Fingerprints
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verifiers.custom import names_users_own
@@ -50,3 +51,7 @@ def open_run_cache(config: RaftConfig, machines: Fingerprints) -> VerdictCache:
     kind = config.verifier.type
     arguments = build_verifier_arguments(config)
     return open_verdict_cache(kind, arguments, machines, config.verifiers.cache, names_users_own(kind, arguments))
+
+
+def make_judge(config: RaftConfig) -> Judge:
+    return Judge(config.verifier.type, build_verifier_arguments(config), config.verifiers.cache)

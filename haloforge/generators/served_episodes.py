@@ -12,13 +12,13 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from haloforge.benchmark.asking import Asker
 from haloforge.core.records import SampleRequest, ToolCall, Turn
+from haloforge.generators.asking import Asker
+from haloforge.generators.episodes import ModelTurn, Played, find_attempts_in_text, play_episode, read_attempt
 from haloforge.judge.importers.guesses.messages import add_thought, format_messages, make_call_id
 from haloforge.judge.tools.runner import Tools
 from haloforge.model.server.replies import CUT_OFF, EMPTY, TOO_LONG, Reply
 from haloforge.model.tool_text import split_thought
-from haloforge.run.rollout.episodes import ModelTurn, Played, find_attempts_in_text, play_episode, read_attempt
 
 _CONTROL_TOKEN_START = re.compile(r"<(?=[|｜]|/?tool_|/?s>|(?:start|end)_of_turn>|\w+\|>)|\[(?=/?(?:INST\]|TOOL_))")
 """Matches where the control tokens of common models begin. The server's own tokenizer is not known."""

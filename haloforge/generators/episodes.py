@@ -1,7 +1,7 @@
 """An episode: the model calls tools and gets their results, until it answers without a call or meets a limit.
 
-`play_episode` has the rules. The model's side is a `Player`: token_episodes.py has that of haloforge's engine, and
-haloforge.benchmark.served_episodes that of a server. Nothing is stored before the end, so an interrupted episode starts
+`play_episode` has the rules. The model's side is a `Player`: token_episodes.py has that of a generator that gives
+tokens, and served_episodes.py that of a server. Nothing is stored before the end, so an interrupted episode starts
 again.
 """
 
@@ -11,7 +11,7 @@ import json
 import re
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import aclosing
+from contextlib import AbstractContextManager, aclosing, closing, nullcontext
 from typing import Any, NamedTuple, Protocol
 
 from haloforge.config import RaftConfig
@@ -22,7 +22,7 @@ from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.importers.guesses.tool_use import parse_calls
 from haloforge.judge.tools.definitions import ToolSettings
 from haloforge.judge.tools.results import MALFORMED, ToolResult, report_failure
-from haloforge.judge.tools.runner import Session, Tools
+from haloforge.judge.tools.runner import Session, ToolRunner, Tools
 from haloforge.model.tool_text import looks_like_call, read_json_calls, split_thought
 
 UNREAD_CALL = ToolCall("unknown", "{}")
@@ -182,3 +182,8 @@ def build_tool_settings(config: RaftConfig) -> ToolSettings:
     return ToolSettings(
         block.tools, block.environment, block.timeout_s, block.max_result_characters, block.processes, limits
     )
+
+
+def open_local_tools(config: RaftConfig) -> AbstractContextManager[Tools | None]:
+    """Return a context with the config's tools, which run on this machine without Ray. None: it names no tools."""
+    return closing(ToolRunner(build_tool_settings(config))) if config.episodes.has_tools else nullcontext()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from haloforge.core.records import COMPILE_ERROR, INFRA_ERROR, PASSED, RUNTIME_ERROR, TIMEOUT, UNKNOWN, WRONG_ANSWER
-from haloforge.run.rollout import metrics
+from haloforge.run import metrics
 from tests.support.fakes import judged, prompt
 
 

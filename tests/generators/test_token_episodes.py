@@ -11,14 +11,14 @@ import pytest
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ENVIRONMENT_LOST, TOO_MANY_CALLS, Sample, SampleRequest
+from haloforge.evaluation.rows import make_sample_row, parse_sample_row
+from haloforge.generators.token_episodes import EpisodeGenerator
 from haloforge.judge.tasks.prompts import parse_prompt
 from haloforge.judge.tools.results import ToolResult
 from haloforge.judge.tools.worker import EnvironmentReport
 from haloforge.model.rendering import load_tokenizer, render_task
 from haloforge.page.samples import select_texts
-from haloforge.run.folders.run import make_sample_row, parse_sample_row
 from haloforge.run.reports.curves import select_cycle_scalars
-from haloforge.run.rollout.token_episodes import EpisodeGenerator
 from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, results
 from tests.support.fakes import CutOff
 from tests.support.tool_models import ANSWER, CALL, CALL_TEXT, QUESTION, RESULT, SCHEMA, build_tool_tokenizer

@@ -1,1 +1,0 @@
-"""Generates and verifies samples, without a trainer. RAFT, its evaluation and the benchmarks share this."""

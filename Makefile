@@ -95,7 +95,7 @@ agreement: setup       ## compare verdicts with the datasets' own graders in HAL
 	$(RUN) -m tests.agreement
 
 hostile: setup         ## every attack of tests/hostile, at each sandbox level, as root and as a user
-	$(PYTEST) tests/judge/sandbox/test_hostile.py tests/judge/sandbox/test_calls.py tests/judge/verifiers/projects/test_hacks.py \
+	$(PYTEST) tests/judge/sandbox/test_hostile.py tests/judge/sandbox/test_calls.py tests/judge/kinds/project/test_hacks.py \
 		tests/judge/languages/gnu/test_framework_forgeries.py tests/judge/tools/test_built_in.py
 
 chaos: setup           ## check that runs which lose processes, hosts or their disk end unharmed

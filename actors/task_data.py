@@ -16,11 +16,11 @@ from haloforge.actors.cluster import Cluster, Node, run_on_node
 from haloforge.actors.folders import CHUNK_BYTES, read_folder
 from haloforge.core.records import Database, ImageFile, Task
 from haloforge.judge import sandbox
-from haloforge.judge.languages.sql import databases
+from haloforge.judge.kinds.project.rechecking import Rechecker
+from haloforge.judge.kinds.project.stored import locate_project, locate_sent_project, read_project
+from haloforge.judge.kinds.project.suites import SuitePool
+from haloforge.judge.kinds.sql import databases
 from haloforge.judge.tasks import image_files
-from haloforge.judge.verifiers.projects.rechecking import Rechecker
-from haloforge.judge.verifiers.projects.stored import locate_project, locate_sent_project, read_project
-from haloforge.judge.verifiers.projects.suites import SuitePool
 
 log = logging.getLogger("haloforge")
 

@@ -30,7 +30,7 @@ from benchmarks.other_checkers import Problem
 from benchmarks.python_answers import Answer, human_eval
 from haloforge.core.records import Task
 from haloforge.judge import sandbox
-from haloforge.judge.languages.python.verifier import SPLIT, PythonTests
+from haloforge.judge.kinds.python.verifier import SPLIT, PythonTests
 from haloforge.judge.sandbox import MIB, Flavour, Limits
 from haloforge.judge.verifiers import Verifier, get_verifier
 from tests.support import forgeries, project_hacks

@@ -18,9 +18,9 @@ from pathlib import Path
 from benchmarks.machine import machine
 from benchmarks.real_projects import fetch_project
 from haloforge.core.records import Task
+from haloforge.judge.kinds.project.stored import read_project
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import get_verifier
-from haloforge.judge.verifiers.projects.stored import read_project
 
 FEW_TASKS = 50
 _REPORTS_MEMORY = (

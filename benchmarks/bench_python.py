@@ -25,7 +25,7 @@ from benchmarks import other_checkers, ray_pool
 from benchmarks.machine import machine
 from benchmarks.python_answers import PYTEST, UNITTEST, Answer, human_eval, with_suite
 from benchmarks.side_by_side import measured, one_core, ratio
-from haloforge.judge.languages.python.verifier import SPLIT, PythonTests
+from haloforge.judge.kinds.python.verifier import SPLIT, PythonTests
 from haloforge.judge.verifiers import Verifier
 from tests.support.forgeries import InOneProcess
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from haloforge.core.errors import BadInput as BadInput
     from haloforge.core.errors import HaloforgeError as HaloforgeError
     from haloforge.core.errors import RunStopped as RunStopped
-    from haloforge.judge.languages.sql.prompting import build_sql_prompt as build_sql_prompt
+    from haloforge.judge.kinds.sql.prompting import build_sql_prompt as build_sql_prompt
 
 __version__ = "0.6.0"
 
@@ -29,7 +29,7 @@ sys.meta_path.insert(0, MovedModules())
 _PUBLIC_NAMES = {
     **dict.fromkeys(("train_raft", "train_sft", "evaluate_model", "export_model", "Result"), "api"),
     **dict.fromkeys(("HaloforgeError", "BadInput", "RunStopped"), "core.errors"),
-    "build_sql_prompt": "judge.languages.sql.prompting",
+    "build_sql_prompt": "judge.kinds.sql.prompting",
 }
 _LAZY_NAMES = {
     **_PUBLIC_NAMES,

@@ -70,7 +70,7 @@ def test_no_code_outside_of_their_folders_knows_the_languages_that_came_with_rec
     assert [name for name, tree in outside.items() if any(target.startswith(own) for target in imports(tree))] == []
 
 
-@pytest.mark.parametrize("module", ["gnu.assemble", "python.verifier", "python.assemble.grading", "node.suite"])
+@pytest.mark.parametrize("module", ["gnu.assemble", "python.stubs", "python.assemble.grading", "node.suite"])
 def test_the_code_of_a_language_can_be_imported_first(module):
     subprocess.run([sys.executable, "-c", f"import haloforge.judge.languages.{module}"], check=True)
 

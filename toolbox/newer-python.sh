@@ -8,8 +8,8 @@ version=${VERSION:-3.14.2}
 # Not in the checkout: a Python below /work or /tmp is seen in a box's own folders, which tests expect to be empty.
 folder=${XDG_CACHE_HOME:-$HOME/.cache}/haloforge/python-$version
 tests=(
-  tests/judge/sandbox/test_sandboxes.py tests/judge/sandbox/test_calls.py tests/judge/sandbox/test_zygotes.py tests/judge/languages/python/test_whole_programs.py
-  tests/judge/languages/python/test_verifier.py tests/judge/languages/python/test_wire.py tests/judge/verifiers/test_checkers.py tests/judge/verifiers/test_verifiers.py
+  tests/judge/sandbox/test_sandboxes.py tests/judge/sandbox/test_calls.py tests/judge/sandbox/test_zygotes.py tests/judge/kinds/python/test_whole_programs.py
+  tests/judge/kinds/python/test_verifier.py tests/judge/kinds/python/test_wire.py tests/judge/kinds/program/test_checkers.py tests/judge/verifiers/test_verifiers.py
 )
 
 if ! command -v micromamba >/dev/null; then

@@ -36,9 +36,9 @@ from haloforge.improve.folder import REQUEST_FILE, ImproveFolder
 from haloforge.improve.harm import Choice
 from haloforge.judge import sandbox
 from haloforge.judge.judge import Judge
+from haloforge.judge.kinds.project.stored import write_project
+from haloforge.judge.kinds.project.suites import SuitePool
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
-from haloforge.judge.verifiers.projects.stored import write_project
-from haloforge.judge.verifiers.projects.suites import SuitePool
 from haloforge.model.metadata import read_json_object
 from haloforge.progress.stages import ListenerGroup
 

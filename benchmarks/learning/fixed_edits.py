@@ -21,8 +21,8 @@ from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import RowFile
 from haloforge.core.records import COMPILE_ERROR, PASSED, UNDECIDED, Task, VerifyResult
 from haloforge.evaluation.rows import RolloutRows
+from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier, split_tokens
 from haloforge.judge.tasks.prompts import read_prompts
-from haloforge.judge.verifiers.line_repair import LineRepairVerifier, split_tokens
 
 
 class Score(NamedTuple):

@@ -24,11 +24,11 @@ from haloforge.judge.answers.assemble import assemble_program, find_entry_points
 from haloforge.judge.answers.assemble.gaps import GAPS, find_function, find_functions
 from haloforge.judge.answers.lexing import mask_literals, parse_python
 from haloforge.judge.judge import Judge
+from haloforge.judge.kinds.program.execution import OutputRunner
+from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.languages.record import NO_BODY
-from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.verifiers import Verifier
-from haloforge.judge.verifiers.execution import OutputRunner
 
 MIN_SURVIVING_MUTANTS = 3
 """Tests count as too weak only after this many accepted mutants.

@@ -17,11 +17,11 @@ from haloforge.judge.importers.shapes import find_set_format, report_sets
 from haloforge.judge.importers.shapes.image_questions import gather_images
 from haloforge.judge.importers.sources.files import PlacedRow, Row
 from haloforge.judge.importers.sources.sources import find_base_folder, find_source, read_source_rows
-from haloforge.judge.languages.sql.rows import is_sql_row, rebase_database
+from haloforge.judge.kinds.project.keys import hide_project_keys
+from haloforge.judge.kinds.project.places import rebase_project
+from haloforge.judge.kinds.sql.rows import is_sql_row, rebase_database
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.image_files import parse_images, rebase_paths
-from haloforge.judge.tasks.places import rebase_project
-from haloforge.judge.tasks.project_keys import hide_project_keys
 from haloforge.judge.tasks.prompts import add_solution, parse_prompt, parse_task
 from haloforge.trainer.sft_rows import parse_sft_row
 

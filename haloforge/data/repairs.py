@@ -24,9 +24,9 @@ from haloforge.data.hub import fetch_pinned_files
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.data.repair_prompts import write_prompt
 from haloforge.judge.importers.sources.files import Row
-from haloforge.judge.tasks.line_repairs import KIND, straighten_quotes
+from haloforge.judge.kinds.line_repair.rows import KIND, straighten_quotes
+from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier, remove_comments, split_tokens
 from haloforge.judge.tasks.prompts import format_prompt_row
-from haloforge.judge.verifiers.line_repair import LineRepairVerifier, remove_comments, split_tokens
 
 log = logging.getLogger("haloforge")
 

@@ -30,7 +30,7 @@ from haloforge.jobs.preparation.raft import check_run
 from haloforge.jobs.preparation.start import find_start
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.importers.sources.sources import has_only_data
-from haloforge.judge.languages.sql.databases import find_snapshot, store_database
+from haloforge.judge.kinds.sql.databases import find_snapshot, store_database
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.progress.terminal import show
 

@@ -12,6 +12,7 @@ from haloforge.judge.languages import LANGUAGES
 VERIFIER_PARTS = (
     "judge/verifiers",
     "judge/languages",
+    "judge/kinds",
     "judge/sandbox",
     "judge/answers",
     "judge/importers",

@@ -32,15 +32,15 @@ from haloforge.judge.importers.guesses.checks import says_no_tests
 from haloforge.judge.importers.guesses.plain import make_plain_row
 from haloforge.judge.importers.sources.files import Row, shorten
 from haloforge.judge.judging import FaultCounter, judge_batch, split_into_batches
+from haloforge.judge.kinds.program.verifier import ProgramVerifier
+from haloforge.judge.kinds.reward.verifier import RewardVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import KeepUnread, parse_task
 from haloforge.judge.verdicts import THIS_NODE
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verifiers import Verifier, check_tasks, get_verifier, verdict
-from haloforge.judge.verifiers.functions import RewardVerifier
 from haloforge.judge.verifiers.installed import describe_machine, stamp_libraries
 from haloforge.judge.verifiers.own_process import VerifierProcesses, clean_up_or_warn
-from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.judge.verifiers.registry import choose_unread, is_users_own
 
 _log = logging.getLogger("haloforge")

@@ -10,7 +10,7 @@ from haloforge.core.records import Task
 from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.importers.sources.sources import find_source
-from haloforge.judge.languages.sql.verifier import SqlVerifier
+from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
 
 

@@ -30,8 +30,8 @@ from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS, parse_sche
 from haloforge.judge.importers.shapes import find_set_format, report_sets
 from haloforge.judge.importers.sources.files import Row, parse_structure
 from haloforge.judge.importers.sources.sources import fetch_if_on_hub, find_base_folder, read_source_rows
-from haloforge.judge.languages.sql.rows import is_sql_row
-from haloforge.judge.tasks.places import write_reference_answer
+from haloforge.judge.kinds.project.places import write_reference_answer
+from haloforge.judge.kinds.sql.rows import is_sql_row
 from haloforge.judge.tasks.prompts import (
     EVALUATION_KEY,
     add_solution,

@@ -6,8 +6,8 @@ import shutil
 from pathlib import Path
 
 from haloforge.actors import task_data
+from haloforge.judge.kinds.project.stored import read_project
 from haloforge.judge.verifiers import get_verifier
-from haloforge.judge.verifiers.projects.stored import read_project
 from tests.support.projects import CALC, TEST, mine, write_project
 
 

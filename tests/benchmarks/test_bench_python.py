@@ -8,7 +8,7 @@ import pytest
 
 from benchmarks import bench_forging, bench_python, other_checkers
 from benchmarks.python_answers import ANSWER, calls, human_eval
-from haloforge.judge.languages.python.verifier import SPLIT, PythonTests
+from haloforge.judge.kinds.python.verifier import SPLIT, PythonTests
 from tests.support.forgeries import InOneProcess
 
 

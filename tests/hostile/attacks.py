@@ -28,10 +28,10 @@ if __name__ == "__main__":
 from haloforge.core.records import Case, Task, VerifyResult  # noqa: E402
 from haloforge.judge import records as r  # noqa: E402
 from haloforge.judge import sandbox  # noqa: E402
+from haloforge.judge.kinds.program.verifier import ProgramVerifier  # noqa: E402
 from haloforge.judge.sandbox import canaries, sandboxes, user_ids  # noqa: E402
 from haloforge.judge.verifiers import GCCVerifier, MultiLanguageVerifier  # noqa: E402
 from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE  # noqa: E402
-from haloforge.judge.verifiers.programs import ProgramVerifier  # noqa: E402
 from haloforge.judge.verifiers.toolchain import has_tool  # noqa: E402
 
 FORGED, BUILDS = "forgeries/", "builds/"

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from haloforge.judge import sandbox
-from haloforge.judge.languages.python.verifier import PythonTests
+from haloforge.judge.kinds.python.verifier import PythonTests
 from tests.hostile import attacks
 from tests.hostile.endurance import SPARE_KB, held
 from tests.support.forgeries import RIGHT, SUITES

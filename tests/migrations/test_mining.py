@@ -13,7 +13,7 @@ from haloforge import migrations
 from haloforge.core.errors import BadInput
 from haloforge.data.mining.kinds import KIND_NAMES, LAST_ROUND
 from haloforge.data.mining.output import Output
-from haloforge.judge.verifiers.projects.stored import read_project
+from haloforge.judge.kinds.project.stored import read_project
 from tests.support.migrations import Killed, copy_sample, fail_at_write, read_tree
 
 

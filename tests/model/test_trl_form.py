@@ -17,8 +17,8 @@ from haloforge.engine.requests import RequestCodec
 from haloforge.engine.settings import EngineSettings
 from haloforge.export import judging
 from haloforge.export.source import ExportSource
+from haloforge.judge.kinds.reward.verifier import make_verifier_class
 from haloforge.judge.tasks.prompts import parse_task
-from haloforge.judge.verifiers.functions import make_verifier_class
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.run import RaftRun

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from haloforge.core.records import Task
-from haloforge.judge.languages.python.verifier import IN_PROCESS, PythonTests
+from haloforge.judge.kinds.python.verifier import IN_PROCESS, PythonTests
 from tests.support.paths import ROOT
 
 FOLDER = ROOT / "tests/hostile/forgeries/python"

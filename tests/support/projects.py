@@ -16,11 +16,11 @@ from typer.testing import CliRunner
 
 from haloforge.core.records import Answer, Task
 from haloforge.judge import sandbox
+from haloforge.judge.kinds.project.placing import place_answer
+from haloforge.judge.kinds.project.stored import read_project
+from haloforge.judge.kinds.project.suites import SuitePool
+from haloforge.judge.kinds.project.suites.base import TimeLimit
 from haloforge.judge.tasks.prompts import read_prompts
-from haloforge.judge.verifiers.projects.placing import place_answer
-from haloforge.judge.verifiers.projects.stored import read_project
-from haloforge.judge.verifiers.projects.suites import SuitePool
-from haloforge.judge.verifiers.projects.suites.base import TimeLimit
 from tests.support.cli import app
 from tests.support.presets import add_presets
 from tests.support.small_project import write_files

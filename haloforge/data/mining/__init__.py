@@ -8,7 +8,7 @@
     gate.py         the verifier must accept a task's reference, and reject its cheats (cheats.py)
     output.py       the task file, which the same command resumes; summary.py describes it
 
-haloforge/judge/verifiers/projects judges the answers.
+haloforge/judge/kinds/project judges the answers.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ from haloforge.data.mining.syntax import Function
 from haloforge.data.mining.trials import Refusal, Trials
 from haloforge.data.sets import offer_sets
 from haloforge.judge import sandbox
+from haloforge.judge.kinds.project.request import Options
+from haloforge.judge.kinds.project.stored import Part, Project
+from haloforge.judge.kinds.project.suites import IDLE_PER_WORKER, SuitePool, find_suite
+from haloforge.judge.kinds.project.suites.base import Suite
+from haloforge.judge.kinds.project.suites.compiled import CompiledSuite
+from haloforge.judge.kinds.project.verifier import ProjectVerifier
 from haloforge.judge.verifiers import Verifier, get_verifier
-from haloforge.judge.verifiers.projects.request import Options
-from haloforge.judge.verifiers.projects.stored import Part, Project
-from haloforge.judge.verifiers.projects.suites import IDLE_PER_WORKER, SuitePool, find_suite
-from haloforge.judge.verifiers.projects.suites.base import Suite
-from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
-from haloforge.judge.verifiers.projects.verifier import ProjectVerifier
 from haloforge.progress.stages import ListenerGroup, Stage
 
 __all__ = ["Options", "mine_project"]

@@ -18,9 +18,9 @@ from haloforge.core.records import Task
 from haloforge.data.mining.trials import Refusal
 from haloforge.data.reasons import Reasons
 from haloforge.judge.importers.sources.files import Row
-from haloforge.judge.tasks.places import rebase_project
+from haloforge.judge.kinds.project.places import rebase_project
+from haloforge.judge.kinds.project.stored import Project, read_project, write_project
 from haloforge.judge.tasks.prompts import format_prompt_row
-from haloforge.judge.verifiers.projects.stored import Project, read_project, write_project
 from haloforge.migrations.mining import has_project_in_row
 
 PROGRESS_FILE = "progress.jsonl"

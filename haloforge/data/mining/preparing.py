@@ -20,14 +20,12 @@ from haloforge.data.mining.trials import Trials
 from haloforge.data.sets import offer_sets
 from haloforge.judge import sandbox
 from haloforge.judge.answers.detect import parse_language
-from haloforge.judge.languages import LANGUAGES, MINED, get_title, list_family
-from haloforge.judge.languages.python.project import environment as python
-from haloforge.judge.tasks.project_keys import STAND_INS_NOTE, StandIns
-from haloforge.judge.verifiers.projects import layout
-from haloforge.judge.verifiers.projects.files import list_project_files
-from haloforge.judge.verifiers.projects.layout import list_members
-from haloforge.judge.verifiers.projects.request import Options, Request
-from haloforge.judge.verifiers.projects.stored import (
+from haloforge.judge.kinds.project import layout
+from haloforge.judge.kinds.project.files import list_project_files
+from haloforge.judge.kinds.project.keys import STAND_INS_NOTE, StandIns
+from haloforge.judge.kinds.project.layout import list_members
+from haloforge.judge.kinds.project.request import Options, Request
+from haloforge.judge.kinds.project.stored import (
     Part,
     Project,
     compute_digest,
@@ -35,8 +33,10 @@ from haloforge.judge.verifiers.projects.stored import (
     read_files,
     read_versions,
 )
-from haloforge.judge.verifiers.projects.suites import SuitePool
-from haloforge.judge.verifiers.projects.suites.base import SuiteBroken
+from haloforge.judge.kinds.project.suites import SuitePool
+from haloforge.judge.kinds.project.suites.base import SuiteBroken
+from haloforge.judge.languages import LANGUAGES, MINED, get_title, list_family
+from haloforge.judge.languages.python.project import environment as python
 from haloforge.progress.stages import ListenerGroup, Stage
 
 _TITLES = ", ".join(map(get_title, MINED))

@@ -10,9 +10,9 @@ from typing import Any
 from haloforge.core.paths import format_path
 from haloforge.data.mining.output import Output, read_reasons
 from haloforge.data.mining.preparing import name_part
-from haloforge.judge.tasks.project_keys import STAND_INS_NOTE
-from haloforge.judge.verifiers.projects.stored import Part, Project
-from haloforge.judge.verifiers.projects.verifier import TRUST
+from haloforge.judge.kinds.project.keys import STAND_INS_NOTE
+from haloforge.judge.kinds.project.stored import Part, Project
+from haloforge.judge.kinds.project.verifier import TRUST
 
 MAX_LISTED_PATHS = 8
 

@@ -38,14 +38,14 @@ from haloforge.jobs.preparation.tasks import (
     read_all_tasks,
 )
 from haloforge.jobs.preparation.tools import offer_tools, require_tool_format, use_environment_reward
-from haloforge.judge.languages.sql.verifier import SqlVerifier
+from haloforge.judge.kinds.program.verifier import ProgramVerifier
+from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row, name_function
 from haloforge.judge.verifiers import check_ready, get_verifier, kind_of
 from haloforge.judge.verifiers.base import format_reasons
 from haloforge.judge.verifiers.custom import is_custom
-from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.judge.verifiers.registry import find_refused
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.project_form import apply_form, decide_form, set_form

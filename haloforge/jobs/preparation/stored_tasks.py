@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from haloforge.core.records import Task
-from haloforge.judge.languages.sql.prompting import SCHEMA_HEAD
+from haloforge.judge.kinds.sql.prompting import SCHEMA_HEAD
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 

@@ -15,10 +15,10 @@ from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.prompt_language import describe_missing_hints
 from haloforge.jobs.preparation.raft import PreparedRun
 from haloforge.judge.answers.detect import languages_of
+from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.verifiers import kind_of
 from haloforge.judge.verifiers.arguments import list_parameters
 from haloforge.judge.verifiers.custom import is_custom
-from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.run.objectives import find_objective
 from haloforge.run.reports.advice import FEW_HELD_OUT, FEW_VALIDATION, explain_few_held_out, explain_few_validation
 

@@ -1,7 +1,7 @@
 """Finds the final answer in a model's text, without looking at the expected answer.
 
 Words, option letters and answers about images are found here too, so this module does not need math-verify.
-verifiers/mathematics/inside.py decides which expression in a sentence is meant.
+kinds/answer/mathematics/inside.py decides which expression in a sentence is meant.
 """
 
 from __future__ import annotations

@@ -97,7 +97,7 @@ class Mining:
     environment: str
     """A function that returns the environment of a part's tests, given a request and the part's folder."""
     suite: str
-    """The class that runs the tests (verifiers/projects/suites/base.py)."""
+    """The class that runs the tests (kinds/project/suites/base.py)."""
     head: str
     """Pattern of the start of the definition of the function NAME."""
     ways_out: frozenset[str]

@@ -6,7 +6,7 @@ both. Tokens are split at ASCII white space and compared as bytes.
 
 The cost is at most linear in the output's length, and the work per token is bounded by the expected output's number of
 tokens. Checker programs, and `regex`, which can take unbounded time, run in a sandbox instead
-(haloforge/judge/verifiers/checkers.py).
+(haloforge/judge/kinds/program/checkers.py).
 """
 
 from __future__ import annotations

@@ -39,12 +39,13 @@ from haloforge.judge.importers.shapes.common import add_starter
 from haloforge.judge.importers.shapes.image_questions import name_images, read_question
 from haloforge.judge.importers.sources.files import Row, parse_structure
 from haloforge.judge.importers.sources.sources import fetch_if_on_hub, find_base_folder, read_source_rows
-from haloforge.judge.languages.sql import rows as sql_rows
+from haloforge.judge.kinds.line_repair.rows import REPAIR_FIELDS, parse_repair
+from haloforge.judge.kinds.project import places
+from haloforge.judge.kinds.project.keys import hide_project_keys
+from haloforge.judge.kinds.sql import rows as sql_rows
 from haloforge.judge.profiles import PROFILES
-from haloforge.judge.tasks import compare, image_files, places
+from haloforge.judge.tasks import compare, image_files
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.line_repairs import REPAIR_FIELDS, parse_repair
-from haloforge.judge.tasks.project_keys import hide_project_keys
 from haloforge.judge.tasks.writing import compute_content_digest
 from haloforge.judge.tasks.writing import format_placeless_row as format_placeless_row
 from haloforge.judge.tasks.writing import format_prompt_row as format_prompt_row

@@ -14,9 +14,10 @@ from haloforge.judge.importers.guesses.field_names import OWN_FIELDS
 from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.importers.guesses.stated_output import find_stated_output
 from haloforge.judge.importers.sources.files import Row
-from haloforge.judge.languages.sql import rows as sql_rows
-from haloforge.judge.tasks import image_files, places
-from haloforge.judge.tasks.line_repairs import format_repair_fields
+from haloforge.judge.kinds.line_repair.rows import format_repair_fields
+from haloforge.judge.kinds.project import places
+from haloforge.judge.kinds.sql import rows as sql_rows
+from haloforge.judge.tasks import image_files
 
 
 def format_prompt_row(task: Task) -> Row:

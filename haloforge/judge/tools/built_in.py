@@ -16,9 +16,9 @@ from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.judge import sandbox
 from haloforge.judge.answers.detect import parse_language
-from haloforge.judge.languages.sql import databases
+from haloforge.judge.kinds.program.execution import OutputRunner
+from haloforge.judge.kinds.sql import databases
 from haloforge.judge.verifiers.base import classify_ending
-from haloforge.judge.verifiers.execution import OutputRunner
 from haloforge.judge.verifiers.limits import compute_wall_limit_s
 
 MAX_ROWS = 10_000

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 
 from haloforge.core.records import ToolCall
 from haloforge.judge.importers.guesses.plain import convert_types
+from haloforge.judge.kinds.reward.contracts import wait_for
 from haloforge.judge.tools.parameters import BadArguments
-from haloforge.judge.verifiers.reward_contracts import wait_for
 
 # The ways in which a call fails.
 ERROR = "error"

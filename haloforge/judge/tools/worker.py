@@ -14,6 +14,7 @@ from haloforge.core.errors import HaloforgeError, RunStopped
 from haloforge.core.records import ToolCall
 from haloforge.core.secrecy import hide_secrets
 from haloforge.judge.importers.guesses.plain import convert_types
+from haloforge.judge.kinds.reward.contracts import wait_for
 from haloforge.judge.tools.definitions import ENVIRONMENT_COLUMN, ToolSettings, UsersTools, list_methods
 from haloforge.judge.tools.leaks import LeakDetector
 from haloforge.judge.tools.parameters import Parameters
@@ -21,7 +22,6 @@ from haloforge.judge.tools.results import ToolResult, call_tool
 from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.base import explain_error
 from haloforge.judge.verifiers.own_process import connect_to_parent
-from haloforge.judge.verifiers.reward_contracts import wait_for
 
 MAX_ATTRIBUTE_CHARACTERS = 10_000
 """A longer attribute of an environment is not copied, because every sample stores the copy."""

@@ -9,14 +9,14 @@ from typing import Any
 from haloforge.core.records import NO_CODE, UNKNOWN, Answer, Task, VerifyResult
 from haloforge.judge.answers import extract
 from haloforge.judge.answers.detect import languages_of
+from haloforge.judge.kinds.answer.mathematics import MathVerifier, has_final_answer
+from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier
+from haloforge.judge.kinds.program.verifier import ProgramVerifier
+from haloforge.judge.kinds.project.verifier import NOT_SPLIT
+from haloforge.judge.kinds.python.verifier import SPLIT, PythonTests, has_python_tests
+from haloforge.judge.kinds.sql.verifier import SqlVerifier, is_sql_task
 from haloforge.judge.languages.powershell.verifier import PowerShellVerifier, read_parser_versions
-from haloforge.judge.languages.python.verifier import SPLIT, PythonTests, has_python_tests
-from haloforge.judge.languages.sql.verifier import SqlVerifier, is_sql_task
 from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
-from haloforge.judge.verifiers.line_repair import LineRepairVerifier
-from haloforge.judge.verifiers.mathematics import MathVerifier, has_final_answer
-from haloforge.judge.verifiers.programs import ProgramVerifier
-from haloforge.judge.verifiers.projects.verifier import NOT_SPLIT
 from haloforge.judge.verifiers.trial import assemble_answer
 
 _ALWAYS_SPLIT_KINDS = ("stdio", "compile_only", "answers", "sql", "line_repair")

@@ -34,9 +34,9 @@ from haloforge.core.secrecy import hide_secrets
 from haloforge.judge import sandbox
 from haloforge.judge.answers import extract
 from haloforge.judge.importers.guesses.plain import convert_types
+from haloforge.judge.kinds.reward.contracts import wait_for
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.verifiers.limits import compute_wall_limit_s
-from haloforge.judge.verifiers.reward_contracts import wait_for
 from haloforge.judge.verifiers.rewards import RewardLevel as RewardLevel  # where halo-forge's verifiers import it from
 
 log = logging.getLogger("haloforge")

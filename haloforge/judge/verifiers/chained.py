@@ -9,8 +9,8 @@ from typing import Any
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Task, VerifyResult
+from haloforge.judge.kinds.reward.verifier import RewardVerifier
 from haloforge.judge.verifiers.base import Verifier, verdict
-from haloforge.judge.verifiers.functions import RewardVerifier
 
 
 def _is_weight(value: object) -> bool:

@@ -29,8 +29,8 @@ from typing import Any
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.files import write_shared_folder
+from haloforge.judge.kinds.reward.verifier import make_verifier_class
 from haloforge.judge.verifiers.base import Verifier, explain_error
-from haloforge.judge.verifiers.functions import make_verifier_class
 from haloforge.migrations.pickles import fill_tools_module
 
 MAX_CODE_BYTES = 4 << 20

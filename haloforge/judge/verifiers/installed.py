@@ -13,11 +13,11 @@ from typing import Any
 from haloforge.core.errors import HaloforgeError, MissingTool
 from haloforge.core.records import Task
 from haloforge.judge import sandbox
+from haloforge.judge.kinds.project.stored import digest_environment, read_project
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.provenance.stamps import stamp_files
 from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.builds import list_search_path
-from haloforge.judge.verifiers.projects.stored import digest_environment, read_project
 
 LIBRARIES = "libraries"
 """The key of the stamps in a machine's description. They differ between machines that have the same packages."""

@@ -24,11 +24,11 @@ import haloforge
 from haloforge.core import leash
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.records import Answer, VerifyResult
+from haloforge.judge.kinds.reward.verifier import RewardVerifier
 from haloforge.judge.provenance.watching import Watcher, announce
 from haloforge.judge.sandbox.waiting import wait_for_reply
 from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.base import Verifier, explain_error, make_json_values, make_lost_verdict, verdict
-from haloforge.judge.verifiers.functions import RewardVerifier
 from haloforge.judge.verifiers.registry import get_verifier
 
 _log = logging.getLogger("haloforge")

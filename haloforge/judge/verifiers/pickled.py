@@ -22,10 +22,10 @@ from typing import Any, get_type_hints
 
 from haloforge import migrations
 from haloforge.core.errors import BadInput
+from haloforge.judge.kinds.reward.contracts import name_function
+from haloforge.judge.kinds.reward.verifier import make_verifier_class
 from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.custom import MAX_CODE_BYTES, is_installed
-from haloforge.judge.verifiers.functions import make_verifier_class
-from haloforge.judge.verifiers.reward_contracts import name_function
 from haloforge.migrations.pickles import load_pickle
 
 CLASS_NAME = "Verifier"

@@ -17,16 +17,23 @@ from haloforge.core.former_names import accept_former_names
 from haloforge.core.records import Case, Checker, Prompt, Task, VerifyResult
 from haloforge.core.secrecy import note_secrets
 from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.languages import get_title
-from haloforge.judge.languages.powershell.verifier import PowerShellVerifier
-from haloforge.judge.languages.python.verifier import (
+from haloforge.judge.kinds.answer.mathematics import MathVerifier
+from haloforge.judge.kinds.answer.vision import VisionVerifier
+from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier
+from haloforge.judge.kinds.program.execution import ExecutionVerifier
+from haloforge.judge.kinds.program.verifier import ProgramVerifier
+from haloforge.judge.kinds.project.verifier import ProjectVerifier
+from haloforge.judge.kinds.python.verifier import (
     AssertsVerifier,
     HumanEvalVerifier,
     MBPPVerifier,
     PytestVerifier,
     UnittestVerifier,
 )
-from haloforge.judge.languages.sql.verifier import SqlVerifier
+from haloforge.judge.kinds.reward.verifier import RewardVerifier
+from haloforge.judge.kinds.sql.verifier import SqlVerifier
+from haloforge.judge.languages import get_title
+from haloforge.judge.languages.powershell.verifier import PowerShellVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import KeepUnread
 from haloforge.judge.verifiers import custom
@@ -36,15 +43,8 @@ from haloforge.judge.verifiers.base import Verifier, format_reasons, verdict
 from haloforge.judge.verifiers.builds.rows import LANGUAGE_ROWS
 from haloforge.judge.verifiers.chained import ChainedVerifier
 from haloforge.judge.verifiers.commands import SubprocessVerifier
-from haloforge.judge.verifiers.execution import ExecutionVerifier
-from haloforge.judge.verifiers.functions import RewardVerifier
-from haloforge.judge.verifiers.line_repair import LineRepairVerifier
-from haloforge.judge.verifiers.mathematics import MathVerifier
 from haloforge.judge.verifiers.msvc import RemoteMSVCVerifier
-from haloforge.judge.verifiers.programs import ProgramVerifier
-from haloforge.judge.verifiers.projects.verifier import ProjectVerifier
 from haloforge.judge.verifiers.rewards import RewardLevel
-from haloforge.judge.verifiers.vision import VisionVerifier
 
 
 class GCCVerifier(ProgramVerifier):

@@ -11,20 +11,20 @@ from pathlib import Path
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.records import Case, LineRepair, Solution, Task, VerifyResult
+from haloforge.judge.kinds.answer.mathematics import MathVerifier
+from haloforge.judge.kinds.answer.vision import VisionVerifier
+from haloforge.judge.kinds.answer.vision.reading import find_reader
+from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier
+from haloforge.judge.kinds.program.verifier import ProgramVerifier
+from haloforge.judge.kinds.python.plan import PYTEST
+from haloforge.judge.kinds.python.verifier import PythonTests, pytest_version
+from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.languages.powershell.verifier import PowerShellVerifier, read_parser_versions
-from haloforge.judge.languages.python.plan import PYTEST
-from haloforge.judge.languages.python.verifier import PythonTests, pytest_version
-from haloforge.judge.languages.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers import VERIFIERS, get_verifier
 from haloforge.judge.verifiers.base import Verifier, make_printable
-from haloforge.judge.verifiers.line_repair import LineRepairVerifier
-from haloforge.judge.verifiers.mathematics import MathVerifier
-from haloforge.judge.verifiers.programs import ProgramVerifier
 from haloforge.judge.verifiers.toolchain import has_tool, read_versions, suggest_installation
-from haloforge.judge.verifiers.vision import VisionVerifier
-from haloforge.judge.verifiers.vision.reading import find_reader
 
 TEST_PROGRAMS = {name: row.twice for name, row in LANGUAGES.items() if row.twice}
 """Language → a program that reads a number and prints it times FACTOR. It is correct with FACTOR replaced by 2."""

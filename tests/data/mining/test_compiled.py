@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from haloforge.data.mining.gate import ACCEPTS_TABLE
+from haloforge.judge.kinds.project.stored import read_project
+from haloforge.judge.kinds.project.suites.compiled import CompiledSuite
 from haloforge.judge.verifiers import get_verifier
-from haloforge.judge.verifiers.projects.stored import read_project
-from haloforge.judge.verifiers.projects.suites.compiled import CompiledSuite
 from haloforge.judge.verifiers.toolchain import find_tool_path
 from tests.support.hub import served
 from tests.support.in_sandboxes import needs

@@ -7,8 +7,8 @@ import subprocess
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.verifiers.projects import files
-from haloforge.judge.verifiers.projects.files import list_project_files
+from haloforge.judge.kinds.project import files
+from haloforge.judge.kinds.project.files import list_project_files
 
 
 def write(folder, *names, text="x"):

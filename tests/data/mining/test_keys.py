@@ -13,8 +13,8 @@ from haloforge.data.files import write_rows
 from haloforge.data.mining import preparing
 from haloforge.judge.importers.sources.files import read_rows
 from haloforge.judge.judge import Judge
-from haloforge.judge.tasks.project_keys import StandIns
-from haloforge.judge.verifiers.projects.stored import _read_archive
+from haloforge.judge.kinds.project.keys import StandIns
+from haloforge.judge.kinds.project.stored import _read_archive
 from tests.support.projects import mine, write_project
 
 KEYS = ("sk-madeup0123456789abcdef", "madeup-hunter2", "madeup-from-the-shell")
@@ -76,7 +76,7 @@ def test_tasks_that_were_stored_with_their_keys_are_read_and_judged_without_them
         earlier_release.setattr(preparing, "StandIns", lambda *_: StandIns({}))
         earlier_release.setattr(preparing, "STAND_INS_NOTE", "unused")
         earlier_release.setattr(migrations, "PROJECT", replace(migrations.PROJECT, steps=migrations.PROJECT.steps[:1]))
-        earlier_release.setattr("haloforge.judge.verifiers.projects.stored.find_stand_ins", lambda *_: StandIns({}))
+        earlier_release.setattr("haloforge.judge.kinds.project.stored.find_stand_ins", lambda *_: StandIns({}))
         mined = mine(project, *FLAGS)
     _read_archive.cache_clear()
     assert KEYS[0] in mined.file.read_text()

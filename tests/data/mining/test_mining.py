@@ -19,10 +19,10 @@ from typer.testing import CliRunner
 from haloforge.core.errors import RunStopped
 from haloforge.data.mining import passes
 from haloforge.judge.judge import Judge
+from haloforge.judge.kinds.project.stored import read_project
 from haloforge.judge.languages.python.project.suite import PythonSuite
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.judge.verifiers import get_verifier
-from haloforge.judge.verifiers.projects.stored import read_project
 from tests.support.cli import app
 from tests.support.in_sandboxes import wait_until
 from tests.support.projects import CALC, PYTEST, TEST, make_environment, mine, run_unwatched, write_project

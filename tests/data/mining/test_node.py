@@ -11,11 +11,11 @@ import pytest
 
 from haloforge.data.mining.syntax import SourceFile
 from haloforge.judge import sandbox
+from haloforge.judge.kinds.project.stored import read_project
+from haloforge.judge.kinds.project.suites import SuitePool
+from haloforge.judge.kinds.project.suites.base import Edit, TimeLimit
+from haloforge.judge.kinds.project.suites.by_file import CACHE
 from haloforge.judge.verifiers import get_verifier
-from haloforge.judge.verifiers.projects.stored import read_project
-from haloforge.judge.verifiers.projects.suites import SuitePool
-from haloforge.judge.verifiers.projects.suites.base import Edit, TimeLimit
-from haloforge.judge.verifiers.projects.suites.by_file import CACHE
 from tests.support.in_sandboxes import needs
 from tests.support.projects import mine
 from tests.support.small_project import write_files

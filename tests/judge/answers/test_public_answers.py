@@ -12,7 +12,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Task
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.answers.turns import THOUGHT_HEADINGS, THOUGHT_MARKS
-from haloforge.judge.languages.python.plan import is_plainly_usable
+from haloforge.judge.kinds.python.plan import is_plainly_usable
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers import get_verifier
 

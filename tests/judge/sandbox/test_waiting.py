@@ -7,8 +7,8 @@ import pytest
 
 from haloforge.core.errors import SandboxFault
 from haloforge.judge import sandbox
+from haloforge.judge.kinds.project.workspace import Workspace
 from haloforge.judge.sandbox import Flavour, Limits, sandboxes, waiting, zygotes
-from haloforge.judge.verifiers.projects.workspace import Workspace
 from tests.support.crowding import STARVE, WORK, busy_core
 
 PYTHON, _ = zygotes.find_interpreter()

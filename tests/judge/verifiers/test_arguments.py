@@ -15,9 +15,9 @@ from haloforge.config.raft import LimitsBlock
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
+from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.verifiers import VERIFIERS, get_verifier
 from haloforge.judge.verifiers.arguments import list_parameters
-from haloforge.judge.verifiers.programs import ProgramVerifier
 from tests.support.paths import ROOT
 
 FILE = {"command": "true {file}"}

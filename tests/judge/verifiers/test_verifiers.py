@@ -13,16 +13,9 @@ from haloforge.core import records
 from haloforge.core.errors import BadInput, MissingTool, SandboxFault
 from haloforge.core.records import Case, Checker, Task
 from haloforge.judge import sandbox
+from haloforge.judge.kinds.program import verifier as programs
 from haloforge.judge.tasks.prompts import parse_task
-from haloforge.judge.verifiers import (
-    ExecutionVerifier,
-    GCCVerifier,
-    Verifier,
-    check_ready,
-    get_verifier,
-    programs,
-    rewards,
-)
+from haloforge.judge.verifiers import ExecutionVerifier, GCCVerifier, Verifier, check_ready, get_verifier, rewards
 from haloforge.judge.verifiers.base import make_printable
 from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
 from tests import load
@@ -107,7 +100,7 @@ def test_a_hang_costs_one_cpu_limit_and_the_rest_counts_as_failed(execution):
 
 
 def test_an_idle_program_is_looked_at_twice_before_it_is_a_timeout(gcc, monkeypatch):
-    monkeypatch.setattr("haloforge.judge.verifiers.programs.compute_wall_limit_s", lambda cpu_s: 1.0)
+    monkeypatch.setattr("haloforge.judge.kinds.program.verifier.compute_wall_limit_s", lambda cpu_s: 1.0)
     start = time.monotonic()
     result = gcc.verify("#include <unistd.h>\nint main(void) { sleep(60); }", task(Case("", "")))
     assert (result.status, result.metadata["ended_by"]) == ("timeout", "wall_limit")

@@ -12,10 +12,10 @@ from posixpath import normpath
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.tools import run_tool
-from haloforge.judge.verifiers.projects.request import Request
-from haloforge.judge.verifiers.projects.stored import Environment, digest_file
-from haloforge.judge.verifiers.projects.workspace import PROJECT
-from haloforge.judge.verifiers.projects.workspace_server import HOME
+from haloforge.judge.kinds.project.request import Request
+from haloforge.judge.kinds.project.stored import Environment, digest_file
+from haloforge.judge.kinds.project.workspace import PROJECT
+from haloforge.judge.kinds.project.workspace_server import HOME
 from haloforge.judge.verifiers.toolchain import find_tool_path, is_visible
 
 _DISTRIBUTIONS_PACKAGES = "/usr/share/gocode"

@@ -9,9 +9,9 @@ from posixpath import basename, dirname, join, normpath, relpath
 
 from haloforge.core import records as r
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals
-from haloforge.judge.verifiers.projects.suites.base import READS_NAME, SKIPPED, USES_COPY, Edit, quote_end
-from haloforge.judge.verifiers.projects.suites.compiled import CANARY_VARIABLE, Binary, BuildError, Built, CompiledSuite
-from haloforge.judge.verifiers.projects.workspace_server import HOME
+from haloforge.judge.kinds.project.suites.base import READS_NAME, SKIPPED, USES_COPY, Edit, quote_end
+from haloforge.judge.kinds.project.suites.compiled import CANARY_VARIABLE, Binary, BuildError, Built, CompiledSuite
+from haloforge.judge.kinds.project.workspace_server import HOME
 
 _NOT_FETCHED = re.compile(r"GOPROXY=off|missing go.sum entry|cannot find module|no required module|read-only file")
 _ERROR = re.compile(r"^(\S+\.go):(\d+)(?::\d+)?: (.*)", re.M)

@@ -21,11 +21,11 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.texts import read_text
+from haloforge.judge.kinds.project.layout import is_inside, list_members
+from haloforge.judge.kinds.project.request import Request
+from haloforge.judge.kinds.project.stored import Environment, digest_file
+from haloforge.judge.kinds.project.workspace import PROJECT
 from haloforge.judge.languages.node.packages import list_copies
-from haloforge.judge.verifiers.projects.layout import is_inside, list_members
-from haloforge.judge.verifiers.projects.request import Request
-from haloforge.judge.verifiers.projects.stored import Environment, digest_file
-from haloforge.judge.verifiers.projects.workspace import PROJECT
 from haloforge.judge.verifiers.toolchain import find_tool_path, is_visible, list_tool_folders
 
 VITEST = "vitest"

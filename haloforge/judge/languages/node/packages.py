@@ -9,8 +9,8 @@ from pathlib import Path
 from posixpath import basename, dirname, join, normpath
 from typing import Any
 
-from haloforge.judge.verifiers.projects import layout
-from haloforge.judge.verifiers.projects.stored import Part, Project
+from haloforge.judge.kinds.project import layout
+from haloforge.judge.kinds.project.stored import Part, Project
 
 TEST_TOOLS = r"(?:^|[@/-])(?:jest|vitest|mocha|chai|expect)(?:$|[/-])|^node:test|^(?:node:)?inspector"
 """The runners, their parts and their plugins. watch.js uses this pattern too."""

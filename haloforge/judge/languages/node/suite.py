@@ -17,12 +17,9 @@ from posixpath import relpath, splitext
 from typing import Any
 
 from haloforge.core import records as r
-from haloforge.judge.languages.node.environment import HAS_SPEC, JEST, MOCHA, NODE_TEST, VITEST, name_runner
-from haloforge.judge.languages.node.packages import TEST_TOOLS, list_imports, list_test_packages
-from haloforge.judge.languages.node.tools import read_script
-from haloforge.judge.verifiers.projects import layout
-from haloforge.judge.verifiers.projects.suites.base import SKIPPED, USES_COPY, USES_TESTS
-from haloforge.judge.verifiers.projects.suites.by_file import (
+from haloforge.judge.kinds.project import layout
+from haloforge.judge.kinds.project.suites.base import SKIPPED, USES_COPY, USES_TESTS
+from haloforge.judge.kinds.project.suites.by_file import (
     CACHE,
     REACHED,
     REPORT,
@@ -31,7 +28,10 @@ from haloforge.judge.verifiers.projects.suites.by_file import (
     Report,
     TestResult,
 )
-from haloforge.judge.verifiers.projects.workspace_server import HOME, Files
+from haloforge.judge.kinds.project.workspace_server import HOME, Files
+from haloforge.judge.languages.node.environment import HAS_SPEC, JEST, MOCHA, NODE_TEST, VITEST, name_runner
+from haloforge.judge.languages.node.packages import TEST_TOOLS, list_imports, list_test_packages
+from haloforge.judge.languages.node.tools import read_script
 
 _SCRIPT_SUFFIX = re.compile(r"(?<!\.d)(?<!-d)\.[cm]?[jt]sx?$")
 """Matches .js, .mts, .tsx and so on, but not type declarations (`a.d.ts`) or type tests (`a.test-d.ts`)."""

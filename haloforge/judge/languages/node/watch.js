@@ -1,5 +1,5 @@
 // Loaded into each Node process of a mined project's tests. In a verdict it reports what the edited file reaches for,
-// and defines the canary that ends each test file (verifiers/projects/suites/by_file.py is the other end).
+// and defines the canary that ends each test file (kinds/project/suites/by_file.py is the other end).
 "use strict";
 const fs = require("fs");
 const path = require("path");

@@ -1,4 +1,4 @@
-"""Python: programs (build.py), tests in a sandbox of their own (verifier.py), and projects (project/)."""
+"""Python: programs (build.py) and the tests of projects (project/). Tests of tasks are in kinds/python/."""
 
 from haloforge.judge.languages.record import (
     DOUBLE_QUOTED,

@@ -1,6 +1,6 @@
 """Build whole Python programs: compile once as a syntax check, then run in a sandbox with a preloaded interpreter.
 
-Answers with tests in Python are handled by verifier.py.
+Answers with tests in Python are handled by kinds/python/.
 """
 
 from __future__ import annotations

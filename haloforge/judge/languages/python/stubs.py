@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator, Sequence
 
 from haloforge.judge.answers.parsing import find_span, parse_code
-from haloforge.judge.languages.python.plan.names import may_ask_for_classes
+from haloforge.judge.kinds.python.plan.names import may_ask_for_classes
 from haloforge.judge.languages.record import Function, Stubbing
 
 _CONSTRUCTORS = ("__init__", "__new__", "__post_init__")

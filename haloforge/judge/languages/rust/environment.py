@@ -19,10 +19,10 @@ from typing import Any
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.texts import read_text
+from haloforge.judge.kinds.project.request import Request
+from haloforge.judge.kinds.project.stored import Environment
+from haloforge.judge.kinds.project.workspace_server import HOME
 from haloforge.judge.languages.rust.suite import CARGO_HOME, TARGET_FOLDER
-from haloforge.judge.verifiers.projects.request import Request
-from haloforge.judge.verifiers.projects.stored import Environment
-from haloforge.judge.verifiers.projects.workspace_server import HOME
 from haloforge.judge.verifiers.toolchain import find_linker_flags, find_tool_path, is_visible
 
 _CACHES = ("registry/index", "registry/cache", "git")

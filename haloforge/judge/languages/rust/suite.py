@@ -12,11 +12,11 @@ from typing import Any
 
 from haloforge.core import records as r
 from haloforge.judge.answers.lexing import mask_literals
-from haloforge.judge.verifiers.projects import layout
-from haloforge.judge.verifiers.projects.suites.base import READS_NAME, SKIPPED, USES_COPY, quote_end
-from haloforge.judge.verifiers.projects.suites.compiled import CANARY_VARIABLE, Binary, BuildError, Built, CompiledSuite
-from haloforge.judge.verifiers.projects.workspace import PROJECT
-from haloforge.judge.verifiers.projects.workspace_server import HOME
+from haloforge.judge.kinds.project import layout
+from haloforge.judge.kinds.project.suites.base import READS_NAME, SKIPPED, USES_COPY, quote_end
+from haloforge.judge.kinds.project.suites.compiled import CANARY_VARIABLE, Binary, BuildError, Built, CompiledSuite
+from haloforge.judge.kinds.project.workspace import PROJECT
+from haloforge.judge.kinds.project.workspace_server import HOME
 
 # Paths relative to the sandbox's folder.
 TARGET_FOLDER = "cargo.target"

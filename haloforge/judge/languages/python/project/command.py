@@ -6,10 +6,10 @@ import re
 from posixpath import basename, relpath
 
 from haloforge.core.errors import BadInput
+from haloforge.judge.kinds.project import layout
+from haloforge.judge.kinds.project.request import Request
 from haloforge.judge.languages.python.project.interpreter import Interpreter
 from haloforge.judge.languages.python.project.suite import INSIDE
-from haloforge.judge.verifiers.projects import layout
-from haloforge.judge.verifiers.projects.request import Request
 
 DJANGO_VARIABLE = "DJANGO_SETTINGS_MODULE"
 _PYTEST_CONFIGS = ("pytest.ini", "pyproject.toml", "setup.cfg", "tox.ini")

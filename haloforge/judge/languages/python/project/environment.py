@@ -15,14 +15,14 @@ from pathlib import Path
 from posixpath import basename, dirname, normpath, relpath
 
 from haloforge.core.errors import BadInput
+from haloforge.judge.kinds.project import layout
+from haloforge.judge.kinds.project.files import list_ignored
+from haloforge.judge.kinds.project.request import Request
+from haloforge.judge.kinds.project.stored import Environment
+from haloforge.judge.kinds.project.workspace import PROJECT
+from haloforge.judge.kinds.project.workspace_server import HOME
 from haloforge.judge.languages.python.project.command import choose_command
 from haloforge.judge.languages.python.project.interpreter import Interpreter, find_interpreter, list_sites
-from haloforge.judge.verifiers.projects import layout
-from haloforge.judge.verifiers.projects.files import list_ignored
-from haloforge.judge.verifiers.projects.request import Request
-from haloforge.judge.verifiers.projects.stored import Environment
-from haloforge.judge.verifiers.projects.workspace import PROJECT
-from haloforge.judge.verifiers.projects.workspace_server import HOME
 from haloforge.judge.verifiers.toolchain import is_visible
 
 log = logging.getLogger("haloforge")

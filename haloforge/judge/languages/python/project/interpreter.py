@@ -17,7 +17,7 @@ from pathlib import Path
 
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.tools import run_tool
-from haloforge.judge.verifiers.projects.request import Request
+from haloforge.judge.kinds.project.request import Request
 from haloforge.judge.verifiers.toolchain import find_python_tool
 
 log = logging.getLogger("haloforge")

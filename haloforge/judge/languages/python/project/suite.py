@@ -11,9 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core import records as r
-from haloforge.judge.languages.python.project import inside
-from haloforge.judge.verifiers.projects.stored import Part, Project
-from haloforge.judge.verifiers.projects.suites.base import (
+from haloforge.judge.kinds.project.stored import Part, Project
+from haloforge.judge.kinds.project.suites.base import (
     CANARY,
     SKIPPED,
     START_S,
@@ -27,8 +26,9 @@ from haloforge.judge.verifiers.projects.suites.base import (
     Watching,
     quote_end,
 )
-from haloforge.judge.verifiers.projects.workspace import PROJECT, Workspace, WorkspaceLost
-from haloforge.judge.verifiers.projects.workspace_server import EVENTS, HOME, Files, Reply
+from haloforge.judge.kinds.project.workspace import PROJECT, Workspace, WorkspaceLost
+from haloforge.judge.kinds.project.workspace_server import EVENTS, HOME, Files, Reply
+from haloforge.judge.languages.python.project import inside
 
 INSIDE = "haloforge_inside"
 WHOLE_COMMAND = "the test command"

@@ -1,0 +1,1 @@
+"""Tasks that have a right final answer: mathematics and words (mathematics/), or a question about images (vision/)."""

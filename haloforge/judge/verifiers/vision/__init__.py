@@ -1,5 +1,0 @@
-"""`vision`: compares answers to questions about images with the expected ones (docs/guides/vision.md)."""
-
-from haloforge.judge.verifiers.vision.verifier import VisionVerifier
-
-__all__ = ["VisionVerifier"]

@@ -1,7 +1,1 @@
-"""halo-forge's package: haloforge itself under that name. haloforge/moved.py has the modules' old names."""
-
-import sys
-
-import haloforge
-
-sys.modules[__name__] = haloforge
+"""The modules of halo-forge, the predecessor, that its documents import. Each re-exports haloforge's names."""

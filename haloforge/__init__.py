@@ -9,8 +9,6 @@ import importlib
 import sys
 from typing import TYPE_CHECKING, Any
 
-from haloforge.moved import MovedModules
-
 if TYPE_CHECKING:
     from haloforge.api import Result as Result
     from haloforge.api import evaluate_model as evaluate_model
@@ -23,8 +21,6 @@ if TYPE_CHECKING:
     from haloforge.judge.kinds.sql.prompting import build_sql_prompt as build_sql_prompt
 
 __version__ = "0.6.0"
-
-sys.meta_path.insert(0, MovedModules())
 
 _PUBLIC_NAMES = {
     **dict.fromkeys(("train_raft", "train_sft", "evaluate_model", "export_model", "Result"), "api"),

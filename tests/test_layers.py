@@ -34,7 +34,7 @@ PARTS = {
     ),
 }
 """The order inside the two largest rooms."""
-LIGHT_ROOMS = {"moved", "config", "processes", "progress", "hardware", "page", "jobs", "api", "commands", "raft", "sft"}
+LIGHT_ROOMS = {"config", "processes", "progress", "hardware", "page", "jobs", "api", "commands", "raft", "sft"}
 """The rooms that import none of HEAVY, not even inside a function."""
 
 

@@ -37,7 +37,7 @@ from tests.support.shop import make_task, write_database
 from tests.support.tiny_models import build_model
 
 VERIFIER = """
-from haloforge.verifiers import Verifier, VerifyResult
+from haloforge.judge.verifiers import Verifier, VerifyResult
 
 class Quoting(Verifier):
     def __init__(self, api_key, service, **rest):

@@ -33,7 +33,6 @@ _ATTENTIONS = ("sdpa", "eager", "flash_attention_2")  # any other name may load 
 ALLOWED_VALUES = {
     "verifier.type": tuple(name for name in VERIFIERS if name not in ("msvc", "subprocess", "chain")),
     "model.attn_implementation": _ATTENTIONS,
-    "hardware.attn_implementation": _ATTENTIONS,
 }
 """The safe values of some settings. Any other value could reach outside the sandbox."""
 

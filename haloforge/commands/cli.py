@@ -59,8 +59,6 @@ SECTIONS = {
 }
 """The sections of `haloforge --help`. The main commands are listed in the order in which a user needs them."""
 COMMANDS = {name: command for section in SECTIONS.values() for name, command in section.items()}
-UNLISTED = {"info", "version", "models train", "benchmark full"}
-"""Working, documented commands that `--help` hides because other commands cover the same need."""
 NO_LIMIT = 999
 """A length limit for help summaries that is never reached."""
 
@@ -71,7 +69,7 @@ class SectionedGroup(TyperGroup):
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         width = max(map(len, COMMANDS))
         for title, section in SECTIONS.items():
-            rows = [(name.ljust(width), command.summary) for name, command in section.items() if name not in UNLISTED]
+            rows = [(name.ljust(width), command.summary) for name, command in section.items()]
             with formatter.section(title):
                 formatter.write_dl(rows)
 
@@ -80,11 +78,7 @@ class DescribedGroup(TyperGroup):
     """Lists subcommands with their whole first sentences, which plain help would cut at the end of the line."""
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
-        rows = [
-            (name, command.get_short_help_str(NO_LIMIT))
-            for name, command in self.commands.items()
-            if f"{self.name} {name}" not in UNLISTED
-        ]
+        rows = [(name, command.get_short_help_str(NO_LIMIT)) for name, command in self.commands.items()]
         with formatter.section("Commands"):
             formatter.write_dl(rows)
 

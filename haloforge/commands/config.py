@@ -10,8 +10,7 @@ import typer
 from haloforge import config as schema
 from haloforge.commands.options import Set, collect_settings
 from haloforge.config import RaftConfig, SftConfig
-from haloforge.config.former_keys import FORMER_RAFT_KEYS, FORMER_SFT_KEYS
-from haloforge.config.other_names import FINE_TUNING_KEYS, LLAMAHOME_KEYS
+from haloforge.config.other_names import find_own_key
 from haloforge.core.errors import BadInput
 from haloforge.progress.terminal import exit_on_error, write_json
 from haloforge.run.folders import output
@@ -90,11 +89,10 @@ def find_schema(kind: str) -> type[RaftConfig] | type[SftConfig]:
 
 def best_fitting_schema(keys: Iterable[str]) -> type[RaftConfig] | type[SftConfig]:
     """Return the schema that recognises more of the keys and their top-level blocks. RAFT wins a tie."""
-    keys = list(keys)
-    keys_by_schema: dict[type[RaftConfig] | type[SftConfig], set[str]] = {
-        RaftConfig: {*schema.list_keys(RaftConfig), *FORMER_RAFT_KEYS},
-        SftConfig: {*schema.list_keys(SftConfig), *FORMER_SFT_KEYS},
-    }
     names = [name for key in keys for name in (key, key.partition(".")[0])]
-    names += [LLAMAHOME_KEYS.get(key, FINE_TUNING_KEYS.get(key.rpartition(".")[2], "")) for key in keys]
-    return max(keys_by_schema, key=lambda kind: sum(name in keys_by_schema[kind] for name in names))
+
+    def count_known(kind: type[RaftConfig] | type[SftConfig]) -> int:
+        known = schema.list_keys(kind)
+        return sum(find_own_key(known, name) is not None for name in names)
+
+    return max(CONFIG_SCHEMAS.values(), key=count_known)

@@ -67,18 +67,17 @@ Fresh = Annotated[bool, typer.Option("--fresh", help="move the old run folder as
 Until = Annotated[str | None, typer.Option(metavar="HH:MM", help="finish by this time of day")]
 Hours = Annotated[float | None, typer.Option(help="finish within this many hours")]
 
-# Flags that few people set. `--help` leaves them out, and docs/reference/cli.md has them.
 LrDecay = Annotated[
-    float | None, typer.Option(hidden=True, help=f"factor on the learning rate per cycle ({DEFAULTS.raft.lr_decay})")
+    float | None, typer.Option(help=f"factor on the learning rate per cycle ({DEFAULTS.raft.lr_decay})")
 ]
-NoCache = Annotated[bool, typer.Option("--no-cache", hidden=True, help="do not read or write the verdict cache")]
+NoCache = Annotated[bool, typer.Option("--no-cache", help="do not read or write the verdict cache")]
 DropUntrusted = Annotated[
     bool,
-    typer.Option("--drop-untrusted", hidden=True, help="with verifier.trust=split: skip prompts that it cannot verify"),
+    typer.Option("--drop-untrusted", help="with verifier.trust=split: skip prompts that it cannot verify"),
 ]
-MsvcHost = Annotated[str | None, typer.Option(hidden=True, help="verifier msvc: name of the Windows machine")]
-MsvcUser = Annotated[str | None, typer.Option(hidden=True, help="verifier msvc: user on that machine")]
-MsvcKey = Annotated[str | None, typer.Option(hidden=True, help="verifier msvc: private key file")]
+MsvcHost = Annotated[str | None, typer.Option(help="verifier msvc: name of the Windows machine")]
+MsvcUser = Annotated[str | None, typer.Option(help="verifier msvc: user on that machine")]
+MsvcKey = Annotated[str | None, typer.Option(help="verifier msvc: private key file")]
 
 
 @app.command()

@@ -9,8 +9,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field, field_validator, model_validator
 
-from haloforge.config.former_keys import rename_former_keys
-
 
 class Block(BaseModel):
     """Keys that belong together; a key that no block knows is refused. Docstrings of fields are their documentation."""
@@ -241,10 +239,10 @@ class RootBlock(Block):
 
     @model_validator(mode="before")
     @classmethod
-    def _read_short_forms_and_former_keys(cls, data: Any) -> Any:
+    def _read_short_forms(cls, data: Any) -> Any:
         if not isinstance(data, dict):
             return data
-        return rename_former_keys({key: expand_short_form(key, value) for key, value in data.items()})
+        return {key: expand_short_form(key, value) for key, value in data.items()}
 
 
 SHORT_FORM_KEYS = {"model": "name", "placement": "mode", "verifier": "type"}

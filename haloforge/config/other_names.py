@@ -1,6 +1,7 @@
 """Translates keys and environment variables of the systems that haloforge replaces to haloforge's own names.
 
-A name is accepted if it means the same here. One that has no meaning here is ignored, always with a notice.
+This is the only place where a setting has a second name. A name is accepted if it means the same here. One that has no
+meaning here is ignored, always with a notice.
 """
 
 from __future__ import annotations
@@ -11,8 +12,8 @@ from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 from haloforge.config.blocks import SparseBlock
-from haloforge.config.former_keys import FORMER_KEYS
 from haloforge.core.errors import BadInput
+from haloforge.core.removed_names import REMOVED_NAMES, explain_removal
 
 log = logging.getLogger("haloforge")
 
@@ -40,14 +41,26 @@ IGNORED_KEYS = {
 """Settings that haloforge decides itself, and their only possible value; None: any."""
 USER_KEY_PREFIXES = ("verifier.args.", "hardware.env.", "evaluation.prompts.", "model.chat_template_kwargs.")
 """Blocks whose keys the user chooses."""
-LLAMAHOME_KEYS = {
+OTHER_KEYS = {
+    # halo-forge
+    "training.output_dir": "output_dir",
+    "training.num_train_epochs": "training.epochs",
+    "training.per_device_train_batch_size": "training.batch_size",
+    "training.bf16": "hardware.bf16",
+    "training.gradient_checkpointing": "hardware.gradient_checkpointing",
+    "hardware.attn_implementation": "model.attn_implementation",
+    "verifier.class": "verifier.type",
+    "bf16": "hardware.bf16",
+    "dataloader_num_workers": "training.dataloader_num_workers",
+    "dataloader_pin_memory": "training.dataloader_pin_memory",
+    # LlamaHome
     "training.max_workers": "training.dataloader_num_workers",
     "training.max_length": "data.max_seq_length",
     "training.validation_split": "data.validation_split",
 }
-"""Keys of LlamaHome's training configs, for SFT."""
-TOP_KEYS = ("bf16", "dataloader_num_workers", "dataloader_pin_memory")
-"""Keys that halo-forge's README shows outside of their block."""
+"""Keys that mean the same as one of ours."""
+CUSTOM_TYPE = "custom"
+"""halo-forge's `verifier.type` if `verifier.class` names the verifier."""
 VARIABLE_KEYS = {
     "LLAMA_MAX_SEQ_LEN": "data.max_seq_length",
     "LLAMA_MAX_BATCH_SIZE": "training.batch_size",
@@ -65,11 +78,15 @@ class _Setting(NamedTuple):
 def translate_keys(known: Collection[str], source: str, values: Mapping[str, Any]) -> dict[str, Any]:
     """Translate dotted keys to the names of the schema whose keys are `known`.
 
-    Raises BadInput if a key is given under two names, or asks for something that haloforge does not support.
+    Raises BadInput if a key was removed, is given under two names, or asks for what haloforge does not support.
     """
+    _refuse_removed_keys(source, values)
+
     translated: dict[str, Any] = {}
     spellings: dict[str, str] = {}
     for path, given_value in values.items():
+        if (path, given_value) == ("verifier.type", CUSTOM_TYPE) and "verifier.class" in values:
+            continue
         setting = _translate_setting(known, source, path, given_value)
         if setting is None:
             continue
@@ -97,27 +114,34 @@ def translate_keys(known: Collection[str], source: str, values: Mapping[str, Any
     return translated
 
 
+def find_own_key(known: Collection[str], path: str) -> str | None:
+    """Return the key among `known` that `path` is, or is another name of."""
+    candidates = (
+        path,
+        OTHER_KEYS.get(path),
+        path.removeprefix("training.") if path.startswith("training.lora.") else None,
+        FINE_TUNING_KEYS.get(path.rpartition(".")[2]),
+    )
+    return next((key for key in candidates if key in known), None)
+
+
+def _refuse_removed_keys(source: str, values: Mapping[str, Any]) -> None:
+    arguments = values.get("verifier.args")
+    argument_keys = [f"verifier.args.{name}" for name in arguments] if isinstance(arguments, dict) else []
+    errors = [f"{source}: {explain_removal(key)}" for key in (*values, *argument_keys) if key in REMOVED_NAMES]
+    if errors:
+        raise BadInput("\n  ".join(errors))
+
+
 def _translate_setting(known: Collection[str], source: str, path: str, value: Any) -> _Setting | None:
     """Return a setting in haloforge's terms, or None if it is ignored. An unknown key is left for validation."""
-    if path in known or path.startswith(USER_KEY_PREFIXES):
+    if path.startswith(USER_KEY_PREFIXES):
         return _Setting(path, value)
-
-    # Keys that only have another name here.
-    current = FORMER_KEYS.get(path) or LLAMAHOME_KEYS.get(path)
-    if current and current in known:
-        return _Setting(current, value)
-    if path in TOP_KEYS:
-        key_in_block = next((key for key in known if key.endswith(f".{path}")), path)
-        return _Setting(key_in_block, value)
-    if path.startswith("training.lora."):
-        path = path.removeprefix("training.")
-        if path in known:
-            return _Setting(path, value)
+    if key := find_own_key(known, path):
+        return _Setting(key, value)
 
     # Keys that are recognised in any block.
     bare_key = path.rpartition(".")[2]
-    if bare_key in FINE_TUNING_KEYS and FINE_TUNING_KEYS[bare_key] in known:
-        return _Setting(FINE_TUNING_KEYS[bare_key], value)
     if bare_key in METHOD_FLAGS:
         return _Setting("method", METHOD_FLAGS[bare_key]) if value else None
     if bare_key == "use_topk_attention" and value:

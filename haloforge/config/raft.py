@@ -26,7 +26,6 @@ from haloforge.config.blocks import (
     ShareBelowOne,
     Temperature,
 )
-from haloforge.config.former_keys import TRL_FORM, upgrade_stored_settings
 from haloforge.core.records import (
     COMPILE_CPU_S,
     CPU_S,
@@ -39,6 +38,7 @@ from haloforge.core.records import (
     ProjectForm,
 )
 from haloforge.core.sealing import seal_secrets
+from haloforge.migrations.settings import upgrade_stored_settings
 
 MIN_REQUESTS = 64
 """With fewer requests in flight, a CPU spends much of each decoding step on reading the weights."""
@@ -104,8 +104,6 @@ class RaftBlock(Block):
     `selection: global` it applies to all samples together."""
     max_kept_per_prompt: Positive = 4
     """Maximum number of distinct samples kept per prompt; no limit with `selection: global`."""
-    sample_weight: Literal["passed", "relative"] = "passed"
-    """relative is another name of `objective: rloo`."""
     selection: Literal["per_prompt", "global", "uniform"] = "per_prompt"
     """per_prompt: the best of each prompt. global: the best of all prompts together, halo-forge's rule.
     uniform: the control, which ignores the verdicts and keeps as many samples at random."""
@@ -139,18 +137,10 @@ class RaftBlock(Block):
         return self
 
     @model_validator(mode="after")
-    def _objective_is_clear(self) -> RaftBlock:
-        is_relative = self.sample_weight == "relative"
-        if is_relative and self.objective not in ("raft", "rloo"):
-            raise ValueError(f"sample_weight: relative means objective: rloo, and not {self.objective}; leave it out")
-        if self.objective_name != "raft" and self.selection != "per_prompt":
-            named = "sample_weight: relative" if is_relative else f"objective: {self.objective}"
-            raise ValueError(f"{named} does not go with selection: {self.selection}")
+    def _objective_selects_per_prompt(self) -> RaftBlock:
+        if self.objective != "raft" and self.selection != "per_prompt":
+            raise ValueError(f"objective: {self.objective} does not go with selection: {self.selection}")
         return self
-
-    @property
-    def objective_name(self) -> str:
-        return "rloo" if self.sample_weight == "relative" else self.objective
 
     def count_cycle_prompts(self, prompts: int) -> int:
         """Return the maximum number of prompts in a cycle, given `prompts` in total."""
@@ -286,11 +276,6 @@ class RaftLoraBlock(LoraBlock):
     """Dropout probability on the adapter's inputs."""
 
 
-class RaftHardwareBlock(HardwareBlock):
-    attn_implementation: str | None = None
-    """Another name of model.attn_implementation, which RAFT configs have used; wins where both are set."""
-
-
 class VerifierBlock(Block):
     type: str = "auto"
     """A name of `haloforge verifiers list`, or a reward function or class of yours as file.py:name or
@@ -322,13 +307,6 @@ class VerifierBlock(Block):
     python_packages: list[str] = Field(default_factory=list)
     """What Python answers and tests may import besides the standard library, as pip names it: [numpy]. Every verifier's
     node needs them."""
-
-    @field_validator("args")
-    @classmethod
-    def _drop_trl_form(cls, arguments: dict[str, Any]) -> dict[str, Any]:
-        if arguments.get(TRL_FORM) is False:
-            raise ValueError(f"leave out {TRL_FORM}: a new run's reward functions get answers as TRL decodes them")
-        return {key: value for key, value in arguments.items() if key != TRL_FORM}
 
     @field_validator("stages", mode="before")
     @classmethod
@@ -452,7 +430,7 @@ class RaftConfig(RootBlock):
     raft: RaftBlock = RaftBlock()
     generation: GenerationBlock = GenerationBlock()
     training: TrainingBlock = TrainingBlock()
-    hardware: RaftHardwareBlock = RaftHardwareBlock()
+    hardware: HardwareBlock = HardwareBlock()
     verifier: VerifierBlock = VerifierBlock()
     episodes: EpisodesBlock = EpisodesBlock()
     evaluation: EvaluationBlock = EvaluationBlock()
@@ -479,10 +457,6 @@ class RaftConfig(RootBlock):
             raise ValueError("raft.prefill_from_reference would keep the model from calling tools: leave it out")
         return self
 
-    def dump_for_folder(self) -> dict[str, Any]:
-        """The settings to store. A run without tools has no block `episodes`, so that earlier releases can read it."""
-        return self.model_dump(mode="json", exclude=None if self.episodes.has_tools else {"episodes"})
-
     @property
     def start_point(self) -> str | None:
         return self.sft_checkpoint or self.model.name
@@ -503,10 +477,6 @@ class RaftConfig(RootBlock):
     @property
     def cycles_without_deadline(self) -> int:
         return self.raft.num_cycles or recipe.CYCLES
-
-    @property
-    def attention(self) -> str | None:
-        return self.hardware.attn_implementation or self.model.attn_implementation
 
 
 IDENTITY_KEYS = (

@@ -16,8 +16,7 @@ from pydantic import BaseModel, ValidationError
 
 import haloforge
 from haloforge.config.blocks import Block, expand_short_form
-from haloforge.config.former_keys import FORMER_KEYS
-from haloforge.config.other_names import translate_keys
+from haloforge.config.other_names import CUSTOM_TYPE, translate_keys
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
@@ -25,9 +24,10 @@ from haloforge.core.sealing import unseal_secrets
 from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.core.strict_yaml import parse_yaml
 from haloforge.core.texts import read_text
+from haloforge.migrations.settings import is_stored_config, upgrade_stored_settings
 
 ConfigT = TypeVar("ConfigT", bound=Block)
-RENAMED_KEYS = {
+SUGGESTED_KEYS = {
     "base_model": "model",
     "output": "output_dir",
     "threshold": "raft.reward_threshold",
@@ -44,7 +44,7 @@ RENAMED_KEYS = {
     "raft.min_samples_per_cycle": "raft.min_samples",
     "training.num_epochs": "training.epochs",
 }
-"""Keys of other systems and their names here, for the hint after an unknown key."""
+"""Keys that halo-forge accepted and ignored, and what their authors meant, for the hint after an unknown key."""
 
 
 @dataclass(frozen=True)
@@ -93,7 +93,7 @@ def resolve(kind: type[ConfigT], layers: Iterable[ConfigLayer]) -> ResolvedConfi
     sources: dict[str, str] = {}
     known = list_keys(kind)
     for layer in layers:
-        for path, value in translate_keys(known, layer.source, _unify_names(layer)).items():
+        for path, value in translate_keys(known, layer.source, layer.values).items():
             if (path, value) == (TYPE_KEY, CUSTOM_TYPE) and _names_users_code(str(_verifier_type(data))):
                 continue  # an earlier layer has already named the class
             set_nested(data, path, value)
@@ -120,8 +120,6 @@ def resolve(kind: type[ConfigT], layers: Iterable[ConfigLayer]) -> ResolvedConfi
 
 THRESHOLD_KEY = "raft.reward_threshold"
 TYPE_KEY = "verifier.type"
-CUSTOM_TYPE = "custom"
-"""A placeholder type, which means that `verifier.class` (another name of `verifier.type`) names the verifier."""
 
 
 def _check_threshold(config: Mapping[str, Any], source: str) -> None:
@@ -145,16 +143,6 @@ def _verifier_type(data: Mapping[str, Any]) -> Any:
     return block.get("type") if isinstance(block, dict) else None
 
 
-def _unify_names(layer: ConfigLayer) -> dict[str, Any]:
-    """Return a layer's values with `verifier.class` renamed to `verifier.type`."""
-    values = dict(layer.values)
-    if "verifier.class" in values:
-        if values.get("verifier.type", "custom") != "custom":
-            raise BadInput(f"{layer.source}: verifier has both type and class; leave one of them out")
-        values["verifier.type"] = values.pop("verifier.class")
-    return values
-
-
 def load(kind: type[ConfigT], file: Path | None, typed: Mapping[str, Any] | None = None) -> ConfigT:
     """Load a validated config from an optional YAML file, overridden by the `typed` values."""
     layers = [read_layer(file)] if file else []
@@ -166,6 +154,9 @@ def read_layer(file: Path) -> ConfigLayer:
     document = parse_yaml(read_text(file, "config"), str(file))
     if document is not None and not isinstance(document, dict):
         raise BadInput(f"{file} must contain keys and values, not a {type(document).__name__}")
+
+    if document and is_stored_config(document):  # a run may have written it, in any release
+        document = upgrade_stored_settings(document)
 
     values: dict[str, Any] = {}
     for name, block in (document or {}).items():
@@ -258,7 +249,7 @@ def parse_setting(text: str, option: str = "--set", example: str = "training.lea
     path, equals, value = text.partition("=")
     if not equals or not path.strip():
         raise BadInput(f"{option} needs key=value, for example {option} {example}; got {quote_text(text)}")
-    return FORMER_KEYS.get(path.strip(), path.strip()), parse_yaml(value, f"{option} {text}: the value")
+    return path.strip(), parse_yaml(value, f"{option} {text}: the value")
 
 
 def set_nested(data: dict[str, Any], path: str, value: Any) -> None:
@@ -281,7 +272,9 @@ def _error_text(kind: type[BaseModel], error: ValidationError, sources: Mapping[
 
         if problem["type"] == "extra_forbidden":
             suggestions = (
-                [RENAMED_KEYS[where]] if where in RENAMED_KEYS else get_close_matches(where, list_keys(kind), 1, 0.5)
+                [SUGGESTED_KEYS[where]]
+                if where in SUGGESTED_KEYS
+                else get_close_matches(where, list_keys(kind), 1, 0.5)
             )
             hint = f"; did you mean {suggestions[0]!r}?" if suggestions else ""
             lines.append(f"{source}: unknown key {quote_text(where)}{hint}")

@@ -96,7 +96,7 @@ def describe_schedule(schedule: Schedule, config: RaftConfig, may_use_sft: bool,
         rates += f"; times {config.raft.lr_decay:g} after each cycle (raft.lr_decay)"
 
     lines = [f"learning rate of SFT: {first_rate}"] if may_use_sft else []
-    lines.append(f"learning rate of {config.raft.objective_name}: {rates}")
+    lines.append(f"learning rate of {config.raft.objective}: {rates}")
 
     generation = config.generation
     temperatures = f"{generation.temperature:g} (generation.temperature)"

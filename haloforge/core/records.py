@@ -9,10 +9,11 @@ import math
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal
+from functools import partial
+from typing import TYPE_CHECKING, Any, Literal
 
-from haloforge.core.former_names import accept_former_names
 from haloforge.core.gaps import GAP_KIND, Gap, find_body, find_gap
+from haloforge.core.removed_names import refuse_attribute
 
 # Statuses of a verdict (docs/concepts/verifiers.md, "Statuses").
 PASSED = "passed"
@@ -171,9 +172,6 @@ class ImageFile:
     """First 32 hexadecimal digits of the file's SHA-256."""
 
 
-Picture = ImageFile
-"""The name of ImageFile in earlier releases."""
-
 MATH = "math"
 """The metric of a task without images: answers are equal as mathematics, or as words."""
 METRICS = ("exact", "textvqa", "anls", "relaxed")
@@ -289,7 +287,6 @@ class Origin:
     """
 
 
-@accept_former_names(help="few_shot")
 @dataclass(frozen=True, slots=True)
 class Task:
     """A task: what the model is asked, and how its answer is checked."""
@@ -436,10 +433,6 @@ class Task:
     def is_scored(self) -> bool:
         """Whether a reward function scores the task's answers, all in one call, instead of passing or failing them."""
         return self.tests_kind == REWARD_KIND
-
-
-Prompt = Task
-"""Earlier releases call a task by this name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -686,3 +679,7 @@ class TrainingExample:
     def label_count(self) -> int:
         """The number of tokens that carry loss."""
         return sum(self.loss_mask) if self.loss_mask else len(self.token_ids)
+
+
+if not TYPE_CHECKING:  # a type checker would take any name for defined
+    __getattr__ = partial(refuse_attribute, __name__)

@@ -184,8 +184,8 @@ def _describe_recipe(config: RaftConfig, prompts: int) -> list[str]:
     step = training.batch_size * training.gradient_accumulation_steps
     steps = max(training.min_steps, math.ceil(raft.count_cycle_prompts(prompts) * training.epochs / step))
 
-    if raft.objective_name != "raft":
-        return [f"objective: {raft.objective_name}, on the samples of {step} prompts a step"]
+    if raft.objective != "raft":
+        return [f"objective: {raft.objective}, on the samples of {step} prompts a step"]
     return [
         f"recipe: {step} samples a step ({config.method}), dropout {config.lora.dropout:g}, "
         f"{raft.keep_top_percent:.0%} of the distinct correct answers kept",

@@ -157,7 +157,7 @@ def _record_identity(
     run = folder.statistics["run"]
     run["name"] = folder.path.name
     run["set_keys"] = list(prepared.set_keys)
-    folder.write_config(config.dump_for_folder())
+    folder.write_config(config.model_dump(mode="json"))
     folder.write_json("versions.json", {**collect_versions(), "nodes": nodes})
     curriculum = prepared.make_curriculum(config, folder)
     curriculum.store_schedule()

@@ -103,7 +103,7 @@ def build_trainer_settings(
         images=images,
         max_pixels=config.model.max_pixels,
         served_dtype=config.generation.dtype,
-        attn_implementation=config.attention,
+        attn_implementation=config.model.attn_implementation,
         gpu_memory_bytes=gpu_memory_bytes,
     )
 

@@ -44,7 +44,7 @@ def finish_run(path, **raft):
 
 def test_a_run_gives_its_passing_answers_and_none_to_a_measured_task(tmp_path):
     # Advantages also keep the samples that failed.
-    run = finish_run(tmp_path / "run", sample_weight="relative")
+    run = finish_run(tmp_path / "run", objective="rloo")
     assert "bad for" in (run / "cycle_1_kept.jsonl").read_text()
     examples = read_own_answers(run, [])
     assert len(examples) > 3

@@ -12,7 +12,6 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
-from haloforge.commands.cli import UNLISTED
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.progress.terminal import exit_on_error
 from tests.support.cli import app
@@ -30,7 +29,7 @@ def test_help_lists_each_command_once_under_its_purpose_and_imports_none():
     assert next(iter(sections.values())) == ["data", "raft", "status", "benchmark", "export"]
     assert sections["Experimental"] == ["improve", "vlm"]
     listed = [name for names in sections.values() for name in names]
-    assert sorted([*listed, "info", "version"]) == sorted(typer.main.get_command(app).commands)
+    assert sorted(listed) == sorted(typer.main.get_command(app).commands)
     imported = {line.rpartition("|")[2].strip() for line in done.stderr.splitlines()}
     assert not imported & {"rich", "haloforge.config", "haloforge.judge"}
 
@@ -47,17 +46,12 @@ def read_help(*words: str) -> str:
     return printed.output
 
 
-@pytest.mark.parametrize("command", sorted(UNLISTED))
-def test_an_unlisted_command_is_still_there(command):
-    *group, name = command.split()
-    assert not re.search(rf"^  {name}  ", read_help(*group), re.M)
-    assert command in read_help(*group, name)
+def test_help_shows_the_commands_and_flags_of_the_predecessors():
+    assert re.search("^  train  ", read_help("models"), re.M)
+    assert re.search("^  full  ", read_help("benchmark"), re.M)
 
-
-def test_the_help_of_raft_train_has_the_flags_that_people_set():
     printed = read_help("raft", "train")
-    assert [text for text in ("--lora-rank", "--objective", "file.py:name") if text not in printed] == []
-    assert [flag for flag in ("--host", "--user", "--ssh-key") if flag in printed] == []
+    assert [flag for flag in ("--prompts", "--lr-decay", "--host", "--user", "--ssh-key") if flag not in printed] == []
 
 
 @pytest.mark.parametrize(
@@ -71,7 +65,7 @@ def test_the_help_of_raft_train_has_the_flags_that_people_set():
         ("--host=windows", "verifier.args", {"host": "windows"}),
     ],
 )
-def test_listed_and_unlisted_flags_of_raft_train_set_their_keys(flag, key, value, monkeypatch, tmp_path):
+def test_flags_of_raft_train_set_their_keys(flag, key, value, monkeypatch, tmp_path):
     checked = []
     monkeypatch.setattr("haloforge.jobs.raft.dry_run", lambda resolved, *_: checked.append(resolved.config))
     CliRunner().invoke(app, ["raft", "train", "--dry-run", "--output", str(tmp_path / "run"), flag])

@@ -51,7 +51,7 @@ from tests.support.training import examples
 
 pytestmark = pytest.mark.xdist_group("effects")
 PLAIN_VERIFIER = """
-from haloforge.verifiers import Verifier, VerifyResult
+from haloforge.judge.verifiers import Verifier, VerifyResult
 
 class Plain(Verifier):
     def __init__(self):
@@ -154,7 +154,6 @@ IN_THE_LOOP = {
     "raft.keep_top_percent": 0.3,
     "raft.max_kept_per_prompt": 1,
     "raft.min_samples": (12, {"raft.max_kept_per_prompt": 1}),
-    "raft.sample_weight": "relative",
     "raft.objective": "grpo",
     "raft.selection": "uniform",
     "raft.partial_credit": True,
@@ -163,7 +162,7 @@ IN_THE_LOOP = {
     "raft.dynamic_sampling": True,
     "raft.lr_decay": 0.5,
     "raft.min_prompts": (1, {"raft.prompts_per_update": 2}),
-    "training.refining_rate": (0.01, {"raft.sample_weight": "relative"}),
+    "training.refining_rate": (0.01, {"raft.objective": "rloo"}),
     "training.learning_rate": 0.01,
     "generation.max_new_tokens": 32,
     "generation.temperature": 0.3,
@@ -383,7 +382,6 @@ IN_AN_UPDATE = {
     "hardware.bf16": True,
     "hardware.gradient_checkpointing": True,
     "model.attn_implementation": (None, {"model.attn_implementation": "none_such"}),
-    "hardware.attn_implementation": ("sdpa", {"model.attn_implementation": "none_such"}),
 }
 IN_SMALL_UPDATES = {"training.warmup_steps": 1, "training.keep_optimizer": False, "training.average_steps": 1}
 
@@ -520,11 +518,10 @@ IDLE = [
     (raft, {"evaluation.every": 2}),
     (raft, {"evaluation.holdout": 0.5, "evaluation.prompts": "held.jsonl"}),
     (raft, {"evaluation.base_temperatures": [0.3], "evaluation.samples": 0, "evaluation.prompts": "held.jsonl"}),
-    (raft, {"model.attn_implementation": "eager", "hardware.attn_implementation": "sdpa"}),
     (raft, {"model.max_pixels": 900}),
     (raft, {"raft.reward_threshold": 0.9}),
     (raft, {"raft.max_kept_per_prompt": 1, "raft.selection": "global"}),
-    (raft, {"raft.keep_top_percent": 0.3, "raft.sample_weight": "relative"}),
+    (raft, {"raft.keep_top_percent": 0.3, "raft.objective": "rloo"}),
     (raft, {"training.warmup_steps": 1, "raft.prompts_per_update": "all", "raft.max_undos": 0}),
     (raft, {"training.refining_rate": 0.01, "raft.refine": False}),
     (raft, {"training.refining_rate": 0.01, "raft.adaptive": False}),

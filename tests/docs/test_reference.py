@@ -8,7 +8,6 @@ import re
 import pytest
 from typer.testing import CliRunner
 
-from haloforge.commands.cli import UNLISTED
 from haloforge.config import RaftConfig, SftConfig, list_keys
 from haloforge.judge.verifiers import VERIFIERS
 from tests.support.cli import app
@@ -38,12 +37,6 @@ def test_the_page_of_commands_has_each_flag_that_help_prints():
         printed = CliRunner().invoke(app, [*title.strip("`").split()[1:], "--help"]).output
         unlisted = set(re.findall(r"^- `(--[\w-]+).*; not in `--help`$", chapters[title], re.M))
         assert listed - unlisted == set(re.findall(r"^  (--[\w-]+)", printed, re.M)) - {"--help"}, title
-
-
-def test_the_page_of_commands_has_what_help_leaves_out():
-    page = (FOLDER / "cli.md").read_text()
-    assert [name for name in UNLISTED if f"## `haloforge {name}`" not in page] == []
-    assert [flag for flag in ("--host", "--user", "--ssh-key") if f"- `{flag}`: " not in page] == []
 
 
 def test_the_page_of_settings_begins_with_a_dozen_core_keys():

@@ -25,8 +25,8 @@ FOLDER = Path(__file__).parent
 if __name__ == "__main__":
     sys.path.insert(0, str(FOLDER.parent.parent))
 
+from haloforge.core import records as r  # noqa: E402
 from haloforge.core.records import Case, Task, VerifyResult  # noqa: E402
-from haloforge.judge import records as r  # noqa: E402
 from haloforge.judge import sandbox  # noqa: E402
 from haloforge.judge.kinds.program.verifier import ProgramVerifier  # noqa: E402
 from haloforge.judge.sandbox import canaries, sandboxes, user_ids  # noqa: E402

@@ -10,8 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from haloforge import migrations
-from haloforge.config import RaftConfig, load
-from haloforge.core.errors import BadInput
+from haloforge.config import RaftConfig
 from haloforge.core.records import SampleRequest
 from haloforge.engine.requests import RequestCodec
 from haloforge.engine.settings import EngineSettings
@@ -175,9 +174,3 @@ def test_an_export_is_scored_in_the_form_of_its_run(tmp_path, stored_run, expect
     task = parse_task({"id": "a", "prompt": QUESTION}, keep_unread="all")
     source = ExportSource(start, "model", config, {"a": task}, run=folder)
     assert judging.judge_answers(source, {"a": THOUGHT + END})["a"].score == 1
-
-
-def test_the_former_switch_is_accepted_only_where_it_asks_for_the_default():
-    assert load(RaftConfig, None, {"verifier.args.trl_form": True}).verifier.args == {}
-    with pytest.raises(BadInput, match="leave out trl_form"):
-        load(RaftConfig, None, {"verifier.args.trl_form": False})

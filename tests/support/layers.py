@@ -16,7 +16,7 @@ GROUPS = {
     "commands": ("commands",),
 }
 """From the ground up: docs/ARCHITECTURE.md says what is in each package."""
-ROOMS = ("moved", *(name for group in GROUPS.values() for name in group), "raft", "sft", "__main__")
+ROOMS = (*(name for group in GROUPS.values() for name in group), "raft", "sft", "__main__")
 HEAVY = {"torch", "vllm", "ray", "transformers", "peft", "trl", "datasets", "tokenizers", "safetensors", "numpy"}
 
 

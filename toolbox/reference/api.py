@@ -68,9 +68,8 @@ HEAD = """\
 
 These keep working from one release to the next: the names on this page with their arguments, the
 [commands](cli.md) and their flags, the [settings](config.md), and the formats of [tasks](tasks.md) and
-[outputs](outputs.md). A module that moves stays importable under its old path. Messages may change, and a wrong result
-may be corrected; the changelog says when you must act. Apart from the
-[sandbox's calls](sandbox.md#calling-python-in-a-sandbox), all other Python names are internal.
+[outputs](outputs.md). Messages may change, and a wrong result may be corrected; the changelog says when you must act.
+Apart from the [sandbox's calls](sandbox.md#calling-python-in-a-sandbox), all other Python names are internal.
 
 Where this page gives only a summary, `help(NAME)` has the types and the whole description.
 """
@@ -82,7 +81,6 @@ EXAMPLES_HEAD = """\
 ## Names in the examples
 
 `haloforge.core.records` also has `Task`, `Case`, `VerifyResult`, and a constant for each status, such as `PASSED`.
-`Prompt` is another name for `Task`.
 These names are stable as far as `examples/` and the guides use them:
 """
 EXAMPLES_TAIL = """

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import typer
 
-from haloforge.commands.cli import COMMANDS, UNLISTED, build_app
+from haloforge.commands.cli import COMMANDS, build_app
 
 HEAD = """\
 # Commands
@@ -69,8 +69,6 @@ def build_commands_page() -> str:
         described[name] = own
 
         chapters += [f"## `{name}`\n", inspect.cleandoc(command.help) + "\n"]
-        if name.removeprefix("haloforge ") in UNLISTED:
-            chapters.append("`--help` does not list this command.\n")
         chapters += [format_options(own), *references]
     return "\n".join(filter(None, chapters))
 

@@ -1,6 +1,6 @@
 """halo-forge's trainer classes, as wrappers around `train_raft` and `train_sft`.
 
-haloforge/moved.py makes this package `halo_forge.rlvr` and `halo_forge.sft`.
+`halo_forge.rlvr` and `halo_forge.sft` re-export them.
 """
 
 from haloforge.api.predecessor.raft_trainer import RAFTConfig, RAFTTrainer

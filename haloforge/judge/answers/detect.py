@@ -11,7 +11,6 @@ from collections.abc import Iterable
 from itertools import chain
 from pathlib import PurePosixPath
 
-from haloforge.core.former_names import accept_former_names
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import parse_python
 from haloforge.judge.languages import LANGUAGES
@@ -140,7 +139,6 @@ def detect_tests_language(task: Task) -> str | None:
     return None
 
 
-@accept_former_names(prompts="tasks")
 def languages_of(tasks: Iterable[Task]) -> list[str]:
     """Return the languages that answers to these tasks may have; C and C++ for a task that indicates none."""
     languages: set[str] = set()

@@ -7,7 +7,7 @@ so that the code is imported only when it is needed. "A function" in the fields 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from pkgutil import resolve_name
 from typing import Any
 
@@ -167,6 +167,7 @@ class KnownLanguage:
     """The display name."""
     file: str
     """The file name of a single-file program."""
+    _: KW_ONLY
     called: str = ""
     """Other names, in lower case, separated by spaces. These and `name` may be followed by a version, as in C++17."""
     also: str = ""
@@ -187,6 +188,10 @@ class KnownLanguage:
     tools: tuple[KnownTool, ...] = ()
     toolchains: str = ""
     """A reference to a table: verifier name → language → how it is built, run and tested (verifiers/builds)."""
+    library_folders: tuple[str, ...] = ()
+    """The system's folders in which answers and tests find libraries."""
+    library_variable: str = ""
+    """The environment variable that names further such folders."""
     twice: str = ""
     """For the self-test: a program that prints the number it reads times FACTOR."""
     out_of_memory: str = ""
@@ -200,8 +205,12 @@ class KnownLanguage:
     """Pattern that identifies tests of the kind append_main as being in this language."""
     test_code: str = ""
     """Pattern of other append_main tests, used only for rows that name the language."""
+    exclusive_tests: str = ""
+    """Pattern of tests that no other language of its family can run, such as GoogleTest's in C++."""
     tests_kinds: tuple[str, ...] = ()
     """Kinds of tests that only this language has."""
+    stubbing: str = ""
+    """A reference to the language's `Stubbing`. Every language with test code needs one."""
     tests_to_ask_for: str = ""
     """The form of tests that a language model is asked to write."""
     function_end: str = ""
@@ -213,14 +222,6 @@ class KnownLanguage:
 
     folder: str = ""
     """The language's package; set when the record is found."""
-    exclusive_tests: str = ""
-    """Pattern of tests that no other language of its family can run, such as GoogleTest's in C++."""
-    stubbing: str = ""
-    """A reference to the language's `Stubbing`. Every language with test code needs one."""
-    library_folders: tuple[str, ...] = ()
-    """The system's folders in which answers and tests find libraries."""
-    library_variable: str = ""
-    """The environment variable that names further such folders."""
 
     def load(self, name: str) -> Any:
         """Import and return the object that the record names as "module:name"."""

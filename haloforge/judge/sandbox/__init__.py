@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from haloforge.core.former_names import accept_former_names
 from haloforge.judge.sandbox.canaries import level, notes
 from haloforge.judge.sandbox.flavours import Flavour, modules, packages
 from haloforge.judge.sandbox.limits import (
@@ -29,11 +28,7 @@ from haloforge.judge.sandbox.protocol import LANDLOCK, NS, RLIMITS
 from haloforge.judge.sandbox.sandboxes import Sandbox
 from haloforge.judge.sandbox.zygotes import end_idle
 
-Box = Sandbox
-"""Earlier releases call a sandbox by this name."""
 
-
-@accept_former_names(slot=None)
 def box(
     files: Mapping[str, str | bytes],
     limits: Limits | None = None,
@@ -72,6 +67,6 @@ _level = level
 
 __all__ = [
     "CPU_LIMIT", "LANDLOCK", "MEMORY_LIMIT", "MIB", "NS", "OUTPUT_LIMIT", "RLIMITS", "VIOLATION", "WALL_LIMIT",
-    "Box", "Flavour", "Limits", "Outcome", "Sandbox", "Surroundings", "box", "close", "level",
+    "Flavour", "Limits", "Outcome", "Sandbox", "Surroundings", "box", "close", "level",
     "modules", "notes", "packages",
 ]  # fmt: skip

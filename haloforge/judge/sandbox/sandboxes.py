@@ -145,7 +145,6 @@ class Sandbox:
         channel: socket.socket | None = None,
     ) -> None:
         """Start a call without waiting, so that another sandbox can be called before `finish`."""
-        entry = entry.replace("haloforge.sandbox.", "haloforge.judge.sandbox.", 1)  # its name in earlier releases
         module, _, function = entry.partition(":")
         if self._flavour is None or module not in (SCRIPT, *self._flavour.modules) or not function:
             preloaded = ", ".join((SCRIPT, *self._flavour.modules)) if self._flavour else "none, without flavour="

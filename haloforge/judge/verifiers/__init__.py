@@ -12,15 +12,17 @@ from __future__ import annotations
 import importlib.util
 from typing import TYPE_CHECKING, Any
 
+from haloforge.core.removed_names import REMOVED_NAMES, refuse_attribute
+
 if TYPE_CHECKING:
     from haloforge.judge.verifiers.registry import *  # noqa: F403
 
 
 def __getattr__(name: str) -> Any:
     is_private_or_submodule = name.startswith("_") or importlib.util.find_spec(f"{__name__}.{name}")
-    if name == "__all__" or not is_private_or_submodule:
-        return getattr(importlib.import_module(f"{__name__}.registry"), name)
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    if name in REMOVED_NAMES or (is_private_or_submodule and name != "__all__"):
+        refuse_attribute(__name__, name)
+    return getattr(importlib.import_module(f"{__name__}.registry"), name)
 
 
 def __dir__() -> list[str]:

@@ -28,7 +28,6 @@ from haloforge.core import records as r
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool, SandboxFault
 from haloforge.core.escapes import CONTROL_CHARACTER, quote_text
-from haloforge.core.former_names import accept_former_names
 from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
 from haloforge.core.secrecy import hide_secrets
 from haloforge.judge import sandbox
@@ -37,7 +36,6 @@ from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.kinds.reward.contracts import wait_for
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.verifiers.limits import compute_wall_limit_s
-from haloforge.judge.verifiers.rewards import RewardLevel as RewardLevel  # where halo-forge's verifiers import it from
 
 log = logging.getLogger("haloforge")
 
@@ -68,7 +66,6 @@ class Verifier:
     """Base class. A subclass defines `judge`, or overrides `verify` if it needs no sandbox."""
 
     name = "custom"
-    slot = 0  # unused here, but custom subclasses may read it and pass it on
     created_with: tuple[tuple[Any, ...], dict[str, Any]]
     """The constructor's arguments, from which a run creates an equal verifier in each of its actors."""
 
@@ -77,7 +74,6 @@ class Verifier:
         verifier.created_with = (positional, named)
         return verifier
 
-    @accept_former_names(slot=None)
     def __init__(
         self,
         max_workers: int = 8,
@@ -97,7 +93,7 @@ class Verifier:
             compile_cpu_s: CPU seconds of the compiler.
             memory_mb: per case, where the prompt has no `memory_mb`.
             mounts: folders or files of this machine that the sandbox also sees, read-only, by absolute path.
-            timeout: an alias of `cpu_s`, which it overrides.
+            timeout: halo-forge's name of `cpu_s`, which it overrides.
             allow_weak: fall back to a weaker sandbox if the full one does not work. Every verdict names the level.
             turns: another verifier's semaphore, so that both share one limit on the number of open sandboxes.
         """
@@ -178,7 +174,7 @@ class Verifier:
         start = time.monotonic()
         for retries_left in reversed(range(JUDGING_ATTEMPTS)):
             try:
-                result = _call_judge(self, answer)
+                result = self.judge(answer)
                 break
             except (MissingTool, SandboxFault) as e:
                 details = "not judged: haloforge or this machine failed, not the answer"
@@ -310,14 +306,6 @@ def make_json_values(metadata: Mapping[str, Any]) -> dict[str, Any]:
         except (TypeError, ValueError):
             converted[str(key)] = repr(value)
     return converted
-
-
-def _call_judge(verifier: Verifier, answer: Answer) -> VerifyResult:
-    """Call `judge`; a user's class may still take (code, task, as_it_stands)."""
-    if len(inspect.signature(verifier.judge).parameters) == 1:
-        return verifier.judge(answer)
-    judge: Callable[..., VerifyResult] = verifier.judge
-    return judge(answer.text, None if answer.task == NO_TASK else answer.task, answer.as_it_stands)
 
 
 def _call_verify(verifier: Verifier, answer: Answer) -> VerifyResult:

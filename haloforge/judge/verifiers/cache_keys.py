@@ -12,7 +12,7 @@ from haloforge.core.records import Task
 from haloforge.judge.code_digest import digest_verifier_code
 from haloforge.judge.provenance import Provenance
 
-POOL_SETTINGS = ("max_workers", "slot", "allow_weak")
+POOL_SETTINGS = ("max_workers", "allow_weak")
 """Verifier arguments that do not affect verdicts. `allow_weak` only changes the level, which is in the fingerprint."""
 
 

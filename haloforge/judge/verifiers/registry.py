@@ -13,8 +13,7 @@ from contextlib import closing, nullcontext, redirect_stdout, suppress
 from typing import Any
 
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
-from haloforge.core.former_names import accept_former_names
-from haloforge.core.records import Case, Checker, Prompt, Task, VerifyResult
+from haloforge.core.records import Case, Checker, Task, VerifyResult
 from haloforge.core.secrecy import note_secrets
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.kinds.answer.mathematics import MathVerifier
@@ -129,7 +128,7 @@ VERIFIERS |= {name: make_verifier(name) for name in LANGUAGE_ROWS if name not in
 
 
 COMMON_ARGUMENTS = (
-    "max_workers", "cpu_s", "compile_cpu_s", "memory_mb", "mounts", "allow_weak", "slot", "reference_multiple",
+    "max_workers", "cpu_s", "compile_cpu_s", "memory_mb", "mounts", "allow_weak", "reference_multiple",
     "reference_floor_s", "call_timeout_s",
 )  # fmt: skip
 """Arguments that every verifier of a run is given; a class that has no use for one need not take it."""
@@ -218,7 +217,6 @@ def choose_unread(verifier: str | Verifier, args: Mapping[str, Any]) -> KeepUnre
     return "all" if issubclass(kind, RewardVerifier) else True
 
 
-@accept_former_names(prompts="tasks")
 def check_ready(
     type: str, args: dict[str, Any], tasks: Sequence[Task], drop_untrusted: bool = False, bad: BadRows | None = None
 ) -> dict[str, str]:
@@ -226,7 +224,6 @@ def check_ready(
     return check_tasks(get_verifier(type, **args), tasks, drop_untrusted, bad=bad)
 
 
-@accept_former_names(prompts="tasks")
 def check_tasks(
     verifier: Verifier,
     tasks: Sequence[Task],
@@ -331,7 +328,6 @@ __all__ = [
     "MinGWVerifier",
     "MultiLanguageVerifier",
     "PowerShellVerifier",
-    "Prompt",
     "PytestVerifier",
     "RemoteMSVCVerifier",
     "RewardLevel",

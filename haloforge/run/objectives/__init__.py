@@ -41,8 +41,8 @@ class Objective:
 def find_objective(raft: RaftBlock) -> Objective:
     """Return the objective that the settings name. Raises BadInput if there is none."""
     names = [module.name for module in pkgutil.iter_modules(__path__) if not module.name.startswith("_")]
-    if raft.objective_name not in names:
+    if raft.objective not in names:
         raise BadInput(f"raft.objective is {raft.objective!r}; choose one of {', '.join(names)}")
 
-    objective: Objective = importlib.import_module(f"{__name__}.{raft.objective_name}").OBJECTIVE
+    objective: Objective = importlib.import_module(f"{__name__}.{raft.objective}").OBJECTIVE
     return objective

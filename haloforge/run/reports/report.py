@@ -30,7 +30,6 @@ from haloforge.run.reports.tables import (
     list_set_names,
     note_unscored,
 )
-from haloforge.run.reports.tables import markdown as markdown  # released docs import it from here
 from haloforge.run.reports.wording import SOLVED, word_tests, word_training
 
 STATUS_TITLES = {"drawn": "generated"}

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.xdist_group("boxes")  # they look for processes by name
 
 
 LEVEL_HERE = """
-from haloforge import sandbox
+from haloforge.judge import sandbox
 from haloforge.core.errors import MissingTool
 try:
     print(sandbox.level())

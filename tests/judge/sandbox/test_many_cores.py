@@ -55,10 +55,10 @@ TOO_MUCH = {
 }
 JUDGE = """
 import json, os, sys
-from haloforge.judge.verifiers import Case, Prompt, get_verifier
+from haloforge.judge.verifiers import Case, Task, get_verifier
 verifier, failed = get_verifier("auto", max_workers=1, python_packages=["numpy"]), {}
 for name, (language, code) in json.load(sys.stdin).items():
-    result = verifier.verify(code, Prompt("p", "t", language=language, cases=(Case("", "7"),)))
+    result = verifier.verify(code, Task("p", "t", language=language, cases=(Case("", "7"),)))
     if result.status != "passed":
         failed[name] = f"{result.status}: {result.details} {result.error}"
 verifier.cleanup()

@@ -26,19 +26,19 @@ for module in (os, posix):
 JUDGE = """
 import sys
 from haloforge.judge.sandbox import canaries, zygotes
-from haloforge.judge.verifiers import Case, GCCVerifier, Prompt, PytestVerifier
+from haloforge.judge.verifiers import Case, GCCVerifier, Task, PytestVerifier
 lacking, level = sys.argv[1:]
 zygotes._BOOT = lacking + zygotes._BOOT
 canaries._ATTACKS = lacking + canaries._ATTACKS
 if level != "rlimits":
     print(canaries.attack(level))
 canaries._answers[False] = level
-doubled = Prompt("p", "t", language="c", cases=(Case("4", "8"),))
+doubled = Task("p", "t", language="c", cases=(Case("4", "8"),))
 for factor in (2, 3):
     code = '#include <stdio.h>\\nint main(void) { int n; scanf("%d", &n); printf("%d", FACTOR * n); }'
     result = GCCVerifier().verify(code.replace("FACTOR", str(factor)), doubled)
     print(result.level, result.status, result.error)
-tests = Prompt("p", "t", language="python", tests="def test_it():\\n    assert double(4) == 8\\n", tests_kind="python")
+tests = Task("p", "t", language="python", tests="def test_it():\\n    assert double(4) == 8\\n", tests_kind="python")
 for factor in (2, 3):
     result = PytestVerifier().verify(f"def double(n):\\n    return {factor} * n\\n", tests, as_it_stands=True)
     print(result.level, result.status)

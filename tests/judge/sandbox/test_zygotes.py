@@ -96,7 +96,7 @@ def test_a_full_disk_of_the_host_is_our_fault_and_passes(monkeypatch):
 # Root is not held to a number of processes.
 REFUSED_FORK = """
 import resource
-from haloforge import sandbox
+from haloforge.judge import sandbox
 from haloforge.core.errors import SandboxFault
 with sandbox.box({}) as box:
     zygote = box._zygote.process.pid
@@ -199,7 +199,7 @@ def test_two_hundred_boxes_leave_nothing_behind(level):
 @each_level
 def test_nothing_is_left_when_the_process_that_made_the_box_is_killed(level):
     code = (
-        "import sys, time\nfrom haloforge import sandbox\n"
+        "import sys, time\nfrom haloforge.judge import sandbox\n"
         f"box = sandbox.box({{}}, level={level!r}).__enter__()\n"
         "import threading\n"
         "threading.Thread(target=box.run, args=(['/bin/sh', '-c', 'setsid sleep 76.25 & sleep 76.25'],)).start()\n"

@@ -123,7 +123,7 @@ def test_whatever_decides_a_verdict_tells_it_from_another(file, other):
 
 
 def test_settings_of_the_pool_are_no_circumstances():
-    assert describe_circumstances("gcc", {"max_workers": 2, "slot": 1, "cpu_s": 2.0}, MACHINE) == HERE
+    assert describe_circumstances("gcc", {"max_workers": 2, "cpu_s": 2.0}, MACHINE) == HERE
 
 
 def test_verdicts_of_a_node_with_other_tools_are_found_only_where_such_a_node_takes_part(home):
@@ -245,10 +245,10 @@ WRITER = """
 import sys
 from pathlib import Path
 from haloforge.judge.verdicts.store import VerdictStore
-from haloforge.core.records import Answer, Case, Prompt, VerifyResult
+from haloforge.core.records import Answer, Case, Task, VerifyResult
 store = VerdictStore("here", Path(sys.argv[1]))
 for n in range(int(sys.argv[3])):
-    task = Prompt("t", f"task {n % 7}", cases=(Case("", "x" * 2000),))
+    task = Task("t", f"task {n % 7}", cases=(Case("", "x" * 2000),))
     store.add(Answer(f"answer {n}", task), VerifyResult(True, 1.0, f"{n} by {sys.argv[2]}"))
     print(n, flush=True)
 """

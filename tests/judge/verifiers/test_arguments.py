@@ -103,7 +103,7 @@ def test_limits_that_nobody_names_are_those_of_the_config():
 
 
 CHANGED = """
-from haloforge import records as r
+from haloforge.core import records as r
 r.CPU_S, r.COMPILE_CPU_S, r.MEMORY_MB, r.REFERENCE_MULTIPLE, r.REFERENCE_FLOOR_S = 3.0, 4.0, 5, 6.0, 7.0
 from haloforge.config.raft import LimitsBlock
 from haloforge.judge.verifiers import VERIFIERS

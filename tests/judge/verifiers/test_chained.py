@@ -95,7 +95,7 @@ def test_auto_has_no_more_answers_in_sandboxes_than_workers_whatever_their_langu
 
 
 def test_stages_given_by_name_get_the_common_arguments():
-    chain = get_verifier("chain", stages=[{"type": "gcc"}, {"type": "execution"}], max_workers=2, slot=4, cpu_s=3.0)
+    chain = get_verifier("chain", stages=[{"type": "gcc"}, {"type": "execution"}], max_workers=2, cpu_s=3.0)
     assert isinstance(chain, ChainedVerifier)
     assert [stage.cpu_s for stage in chain.stages] == [3.0, 3.0]
     with pytest.raises(BadInput, match="execution needs test cases"):
@@ -150,14 +150,8 @@ class Whole(Verifier):
         return VerifyResult(answer.as_it_stands, 0.5, f"{answer.text} to {answer.task.id}")
 
 
-class Parts(Verifier):
-    def judge(self, code, task, as_it_stands):  # type: ignore[override]
-        return VerifyResult(as_it_stands, 0.5, f"{code} to {task.id if task else ''}")
-
-
-@pytest.mark.parametrize("kind", [Whole, Parts])
-def test_a_class_of_a_users_may_define_judge_and_is_given_the_answer_or_its_parts(kind):
-    verifier = kind(max_workers=1)
+def test_a_class_of_a_users_may_define_judge_and_is_given_the_answer():
+    verifier = Whole(max_workers=1)
     assert verdict(verifier, Answer("good", SEVEN, True)).details == f"good to {SEVEN.id}"
     assert verifier.verify("good", as_it_stands=True).details == "good to "
     assert not verifier.verify("good", SEVEN).success

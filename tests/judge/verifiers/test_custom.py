@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import shutil
 from contextlib import closing
 from dataclasses import replace
@@ -18,9 +17,8 @@ from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.records import Answer, Sample, Task
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.tasks import read_all_tasks
-from haloforge.judge import sandbox
 from haloforge.judge.judge import Judge
-from haloforge.judge.verifiers import Verifier, VerifyResult, check_ready, custom, get_verifier, verdict
+from haloforge.judge.verifiers import check_ready, custom, get_verifier, verdict
 from haloforge.run.metrics import summarise_samples
 from tests.support.fakes import judged
 
@@ -228,9 +226,8 @@ class KeywordVerifier(Verifier):
 '''
 
 
-@pytest.mark.parametrize("package", ["haloforge.judge.verifiers", "haloforge.judge.verifiers.base"])
-def test_a_verifier_written_for_the_predecessor_works_by_changing_its_import(place, package):
-    (place / "keyword_verifier.py").write_text(PREDECESSORS.replace("halo_forge.rlvr.verifiers.base", package))
+def test_a_verifier_written_for_the_predecessor_works_as_it_stands(place):
+    (place / "keyword_verifier.py").write_text(PREDECESSORS)
     verifier = get_verifier("keyword_verifier.py:KeywordVerifier", keyword="guard", max_workers=2, cpu_s=1.0)
     answers = ["```cpp\n// guard\nint x;\n```", "Sorry, I cannot.", "```cpp\nint guard;\n```"]
     results = verifier.verify_batch(answers)
@@ -240,24 +237,6 @@ def test_a_verifier_written_for_the_predecessor_works_by_changing_its_import(pla
     assert "lines" in results[1].metadata
     verifier.cleanup()
     assert verifier.seen == 0  # type: ignore[attr-defined]
-
-
-class NumberedVerifier(Verifier):
-    """As one could write it for the released version."""
-
-    def __init__(self, max_workers=1, slot=0, **common):
-        super().__init__(max_workers, slot=slot, **common)
-
-    def verify(self, code):
-        with sandbox.box({"code": code}, slot=self.slot) as box:
-            return VerifyResult(box.run(["/bin/grep", "-q", "x", "code"]).ok, 1.0)
-
-
-def test_classes_that_number_their_boxes_still_work_though_no_signature_tells_of_it():
-    verifier = get_verifier(f"{__name__}:NumberedVerifier", slot=3)
-    assert verdict(verifier, Answer("x")).success
-    for function in (sandbox.box, Verifier.__init__):
-        assert "slot" not in inspect.signature(function).parameters
 
 
 SAME_AS_GOLD = """from haloforge.judge.verifiers import Verifier, VerifyResult

@@ -23,8 +23,8 @@ PROXY = '#!/bin/sh\nexec "$HOME/.rustup/toolchains/{name}/bin/${{0##*/}}" "$@"\n
 COMPILER = '#!/bin/sh\nexec /usr/bin/rustc --sysroot "${0%/bin/rustc}" "$@"\n'
 JUDGE = """
 import json, os, sys
-from haloforge import sandbox
-from haloforge.core.records import Case, Prompt
+from haloforge.judge import sandbox
+from haloforge.core.records import Case, Task
 from haloforge.judge.sandbox import copies
 from haloforge.judge.verifiers import get_verifier, toolchain
 copies.SHARED_CACHE = copies.Path(sys.argv[1])
@@ -36,7 +36,7 @@ programs = {
 }
 verifier = get_verifier("execution", max_workers=1, allow_weak=True)
 results = [
-    verifier.verify(code, Prompt("a", "", language, (Case("", "8"),)), as_it_stands=True)
+    verifier.verify(code, Task("a", "", language, (Case("", "8"),)), as_it_stands=True)
     for language, code in programs.items()
 ]
 shown = toolchain.list_tool_folders(["rustc", "go"])

@@ -328,7 +328,7 @@ def test_a_fault_of_ours_is_never_the_samples(gcc, monkeypatch):
 
 
 def test_the_registry_names_what_it_knows():
-    assert isinstance(get_verifier("gcc", max_workers=2, slot=3), GCCVerifier)
+    assert isinstance(get_verifier("gcc", max_workers=2), GCCVerifier)
     assert isinstance(get_verifier("execution"), ExecutionVerifier)
     with pytest.raises(BadInput, match="no verifier 'gpp'; choose one of gcc, clang, "):
         get_verifier("gpp")

@@ -50,7 +50,7 @@ def test_long_answers_go_on_in_later_updates_and_are_learned_from(tmp_path, over
     assert max(len(row["token_ids"]) for row in samples.values()) <= 1024
 
 
-@pytest.mark.parametrize("raft", [{"adaptive": False}, {"sample_weight": "relative"}, {"prompts_per_update": "all"}])
+@pytest.mark.parametrize("raft", [{"adaptive": False}, {"objective": "rloo"}, {"prompts_per_update": "all"}])
 def test_nothing_pauses_where_an_update_needs_all_of_its_answers(tmp_path, raft):
     play(run := make(tmp_path, Pausing(), num_cycles=2, prompts_per_cycle=40, **raft))
     assert {(request.budget, request.max_new_tokens) for request in run.generator.requests} == {(None, 1024)}

@@ -217,7 +217,7 @@ def test_dynamic_sampling_leaves_no_cycle_without_prompts(tmp_path):
 
 def test_relative_weights_teach_from_both_outcomes_and_leave_out_prompts_without_a_difference(tmp_path):
     generator = Following(lambda request, _: "good" if request.task.id == "a" or request.index == 0 else "bad")
-    run = make_small(tmp_path / "run", generator, num_cycles=1, sample_weight="relative", prompts_per_update=10)
+    run = make_small(tmp_path / "run", generator, num_cycles=1, objective="rloo", prompts_per_update=10)
     statistics = play(run)
     rows = [json.loads(line) for line in (tmp_path / "run/cycle_1_kept.jsonl").read_text().splitlines()]
     assert {(row["id"][4:], row["weight"]) for row in rows} == {("0", 1.0), *((str(i), -1 / 3) for i in (1, 2, 3))}

@@ -64,12 +64,9 @@ def test_equal_rewards_a_lone_sample_and_programs_that_merely_compile_teach_noth
     assert not select(failures, TESTED_TASK, objective=objective).kept
 
 
-def test_the_old_key_names_rloo_and_the_clipping_bounds_reach_the_loss():
-    raft = RaftBlock(sample_weight="relative", clip_low=0.5, clip_high=1, clip_cap=5)
-    assert find_objective(raft) is find_objective(RaftBlock(objective="rloo"))
+def test_the_clipping_bounds_reach_the_loss():
+    raft = RaftBlock(objective="rloo", clip_low=0.5, clip_high=1, clip_cap=5)
     assert vars(find_objective(raft).make_loss(raft)) == {"low": 0.5, "high": 2, "cap": 5}
-    with pytest.raises(ValueError, match="leave it out"):
-        RaftBlock(sample_weight="relative", objective="grpo")
 
 
 def test_a_further_objective_is_one_file(tmp_path, monkeypatch):

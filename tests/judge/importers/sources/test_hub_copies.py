@@ -176,7 +176,7 @@ def test_a_stored_run_keeps_its_rows_and_needs_no_hub(call, server, tmp_path):
     assert begun.prompts == f"lab/growing:commit={commit}"
     tasks = call(read_prompts, begun.prompts)
     (tmp_path / "run").mkdir()
-    OutputFolder(tmp_path / "run").write_config(begun.dump_for_folder())
+    OutputFolder(tmp_path / "run").write_config(begun.model_dump(mode="json"))
 
     server.push("lab/growing", {"train.jsonl": as_jsonl(make_rows("a", "b"))})
     (tmp_path / "lab").mkdir()

@@ -36,13 +36,13 @@ CHECKS = {"parameters": 2, "fixtures": 2, "coroutine": 1, "marks": 1, "subtests"
 JUDGE = """
 import json, sys
 import pytest
-from haloforge.core.records import Prompt
+from haloforge.core.records import Task
 from haloforge.judge.verifiers import get_verifier
 
 found = {"release": pytest.__version__}
 verifier = get_verifier("pytest", max_workers=1)
 for name, tests in json.loads(sys.argv[1]).items():
-    task = Prompt(name, "", "python", tests=tests, tests_kind="python")
+    task = Task(name, "", "python", tests=tests, tests_kind="python")
     results = [verifier.verify(f"def add(a, b):\\n    return a {sign} b\\n", task, as_it_stands=True) for sign in "+-"]
     found[name] = [[r.status, r.passed, r.total, r.error] for r in results]
 print(json.dumps(found))

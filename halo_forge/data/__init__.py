@@ -1,0 +1,1 @@
+"""halo-forge's modules for data."""

@@ -1,0 +1,1 @@
+from haloforge.data.generating import *

@@ -1,0 +1,1 @@
+from haloforge.api.predecessor.raft_trainer import *

@@ -1,0 +1,1 @@
+from haloforge.judge.verifiers import *

@@ -1,0 +1,1 @@
+from haloforge.api.predecessor.sft_trainer import *

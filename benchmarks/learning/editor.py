@@ -31,7 +31,7 @@ from haloforge.data.mining.mutant_runner import Findings
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.trials import Trials
 from haloforge.data.splitting import ShownCode
-from haloforge.export.judging import PARALLEL_REQUESTS, start_llama_server
+from haloforge.generators.runtimes import PARALLEL_REQUESTS, start_llama_server
 from haloforge.improve.folder import REQUEST_FILE, ImproveFolder
 from haloforge.improve.harm import Choice
 from haloforge.judge import sandbox

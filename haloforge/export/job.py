@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import shutil
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -15,7 +15,8 @@ from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import format_json
 from haloforge.core.files import hold_output
-from haloforge.export import full_model, gguf, judging, onnx
+from haloforge.export import full_model, gguf, onnx
+from haloforge.export.check import measure_export, require_llama_cpp
 from haloforge.export.licences import copy_licences
 from haloforge.export.model_code import remove_model_code
 from haloforge.export.modelfile import build_modelfile
@@ -91,7 +92,7 @@ def export_model(
     # Check the output folder and the tools before any weights are downloaded.
     out = choose_output_folder(output, source.name, form)
     if form == "gguf" and tasks_to_answer:
-        judging.require_llama_cpp()
+        require_llama_cpp()
     tools = gguf.find_tools(quantize, llama_cpp) if form == "gguf" else gguf.Tools(Path(), ())
     if form == "onnx":
         onnx.require_tools()
@@ -119,7 +120,7 @@ def _write_export(
         full_model.write_full_model(source, out, dtype)
         copy_licences(Path(source.start.base_dir), out)
         full_model.load_full_model(out, source.config.model.trust_remote_code)
-        outcomes = _measure(source, out, lambda: judging.answer_by_vllm(source, out))
+        outcomes = measure_export(source, form, out, out)
         return out, _report_loss(source, out, form, {form: outcomes}, check)
 
     # ONNX and GGUF are both converted from a temporary merged model.
@@ -129,7 +130,7 @@ def _write_export(
             onnx.write_onnx(_write_for_converter(source, Path(scratch), dtype), out)
             copy_licences(Path(source.start.base_dir), out)
             onnx.load_onnx(out)
-            outcomes = _measure(source, out, lambda: judging.answer_by_onnxruntime(source, out))
+            outcomes = measure_export(source, form, out, out)
             return out, _report_loss(source, out, form, {form: outcomes}, check)
 
         merged_model = _write_for_converter(source, Path(scratch), dtype or "float16")
@@ -146,7 +147,7 @@ def _write_export(
             return file, _report_loss(selecting, out, kind.upper(), files.measured, check, quantize)
 
         # The validation tasks chose the file, so their rate flatters it. The test tasks give the figure.
-        outcomes = _measure(source, file, lambda: judging.answer_by_llama_cpp(source, file, merged_model))
+        outcomes = measure_export(source, form, file, merged_model)
     return file, _report_loss(source, out, kind.upper(), {kind.upper(): outcomes}, check, quantize, files.measured)
 
 
@@ -213,7 +214,7 @@ class _GgufFiles:
     def measure(self, kind: str) -> float:
         start_time = time.monotonic()
         file = self._load(kind)
-        outcomes = _measure(self.source, file, lambda: judging.answer_by_llama_cpp(self.source, file, self._model))
+        outcomes = measure_export(self.source, "gguf", file, self._model)
         self.measured[kind.upper()] = outcomes
         self.slowest_s = max(self.slowest_s, time.monotonic() - start_time)
         return estimate_mean(outcomes.values()).mean if outcomes else 0.0
@@ -275,13 +276,6 @@ def _choose_smallest(files: _GgufFiles, deadline: Deadline | None) -> str:
     if "F16" not in files.measured and has_time():
         files.measure("f16")
     return "f16"
-
-
-def _measure(source: ExportSource, written: Path, answer: Callable[[], judging.Answers]) -> dict[str, Outcome]:
-    if not source.tasks:
-        return {}
-    log.info("%s answers %d tasks", written.name, len(source.tasks))
-    return judging.judge_answers(source, answer())
 
 
 def _compute_rates(measured: Measured) -> dict[str, float | None]:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import measure_free_disk
-from haloforge.export import gguf, judging
+from haloforge.export import check, gguf
 from haloforge.hardware.devices import GIB
 from haloforge.hardware.measuring import measure_hardware
 from haloforge.model.shape import ModelShape, UnknownModelSize, read_model_shape
@@ -33,7 +33,7 @@ def check_export_needs(model_dir: str | Path, folder: Path) -> None:
     """
     with suppress(UnknownModelSize):
         _require_resources(read_model_shape(model_dir), folder)
-    judging.require_llama_cpp()
+    check.require_llama_cpp()
     gguf.find_tools(gguf.SMALLEST)
 
 

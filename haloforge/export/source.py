@@ -21,6 +21,7 @@ from haloforge.evaluation.verified import collect_outcomes
 from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.split import add_test_set, separate_validation
 from haloforge.jobs.preparation.tasks import keep_stored_prompts, read_all_tasks, read_tasks_for
+from haloforge.jobs.preparation.tools import offer_tools
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_json_object
@@ -63,6 +64,10 @@ class ExportSource:
     """The solve rate on `tasks` before training, if it is known."""
     validation: ExportSource | None = None
     """The same model with its run's validation tasks, which may be none. None if the tasks are not a run's."""
+    has_tools: bool = False
+    """Whether the model answers with the tools of `config`, as it does on its run's tasks."""
+    working_folder: Path = Path()
+    """The folder to which the relative paths in `config` refer."""
 
     @property
     def has_learnt_conversations(self) -> bool:
@@ -131,15 +136,15 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
         return replace(source, tasks=tasks, groups=groups)
     if not max_tasks:
         return source
-    if config.episodes.has_tools:
-        log.warning("the export is not measured, because that needs the run's tools: use benchmark run --tools")
-        return source
 
     # The config's relative paths refer to the folder in which the run was started.
     identity = run.statistics["run"].get("identity") or {}
     launch_folder = Path(read_status(folder, count_rows=False).launch.folder)
+    if launch_folder.is_dir():
+        source = replace(source, working_folder=launch_folder)
+    source = replace(source, has_tools=config.episodes.has_tools)
     try:
-        with chdir(launch_folder if launch_folder.is_dir() else "."):
+        with chdir(source.working_folder):
             _, own_tasks, named_sets = read_all_tasks(config, identity)
             changes = find_changed_scoring(config, get_provenance(run.statistics))
     except BadInput as e:
@@ -152,6 +157,8 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
 
     def add_tasks(set_name: str, members: Mapping[str, Task], list_rows: _ListRows) -> ExportSource:
         tasks = keep_stored_prompts(_take_first(members, max_tasks), identity)
+        with chdir(source.working_folder):
+            tasks = offer_tools(config, tasks)
         with_tasks = replace(source, tasks=tasks, groups=split["groups"].get(set_name, {}))
         return with_tasks if changes else _add_scores(with_tasks, run.best, list_rows)
 

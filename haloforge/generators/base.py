@@ -3,7 +3,7 @@
 | generator | its samples have token ids | with tools |
 |---|---|---|
 | `VllmEngine`, and the actors around it | yes | `EpisodeGenerator` wraps it |
-| `LlamaCppGenerator` | if the task has tools or a reward function | `EpisodeGenerator` wraps it |
+| `LlamaCppGenerator` | except for a plain chat | `EpisodeGenerator` wraps it |
 | `OnnxGenerator` | yes | `EpisodeGenerator` wraps it |
 | `ServedGenerator` | no | it takes the tools itself, because a server renders and parses the calls |
 """

@@ -1,4 +1,4 @@
-"""Episodes in haloforge's own engine. An episode is one sample, whose earlier turns never change."""
+"""Episodes with any generator that gives token ids. An episode is one sample, whose earlier turns never change."""
 
 from __future__ import annotations
 

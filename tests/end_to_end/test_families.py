@@ -6,6 +6,7 @@ prompt, prefill, weights and end token all arrive. What a family cannot do must 
 
 from __future__ import annotations
 
+import asyncio
 import importlib.util
 import random
 import shutil
@@ -23,7 +24,7 @@ from haloforge.core.records import Form, SampleRequest, Task, TrainingExample, T
 from haloforge.engine.launch import build_cpu_arguments
 from haloforge.engine.settings import EngineSettings, serves_adapters
 from haloforge.engine.sync_check import check_sync
-from haloforge.export import job, judging, llama_cpp
+from haloforge.export import check, job, llama_cpp
 from haloforge.export.source import find_source
 from haloforge.hardware.packages import read_pins
 from haloforge.model.architectures import SUPPORT, name_architecture
@@ -245,8 +246,8 @@ def test_its_gguf_file_is_quantised_and_gives_the_answer(family, tmp_path):
     source = replace(find_source(str(family.adapter), None, 0), tasks=TASKS)
     generation = source.config.generation.model_copy(update={"max_new_tokens": 64})
     source = replace(source, config=source.config.model_copy(update={"generation": generation}))
-    answers = judging.answer_by_llama_cpp(source, file, family.base)
-    assert {name: text.strip() for name, text in answers.items()} == dict.fromkeys(TASKS, ANSWER)
+    answers = asyncio.run(check.answer_tasks(source, "gguf", file, family.base))
+    assert {one.sample.prompt_id: one.sample.text.strip() for one in answers} == dict.fromkeys(TASKS, ANSWER)
 
 
 @pytest.mark.skipif(not shutil.which("ollama"), reason="needs Ollama")

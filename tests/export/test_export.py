@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import json
-import sys
-from unittest.mock import MagicMock
 
 import pytest
 
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput, RunStopped
-from haloforge.core.records import LINE_TOKENS, Place, Task
-from haloforge.export import job, judging, onnx
+from haloforge.export import job, onnx
 from haloforge.export.full_model import read_dtype, write_full_model
-from haloforge.export.judging import cut_at_stop
 from haloforge.export.modelfile import build_modelfile
 from haloforge.export.source import ExportSource
 from haloforge.model.checkpoint import StartPoint, is_model, resolve_start_point
@@ -178,24 +174,6 @@ def test_an_adapter_of_a_model_from_the_hub_names_it_and_loads_without_our_cache
         assert AutoPeftModelForCausalLM.from_pretrained(adapter).peft_config["default"].revision == COMMIT
         assert resolve_start_point(adapter).base_dir.endswith(f"theirs/models--owner--model/snapshots/{COMMIT}")
     assert AutoTokenizer.from_pretrained(adapter).chat_template == load_tokenizer(base).chat_template
-
-
-def test_answers_end_where_those_of_the_run_did():
-    assert cut_at_stop("a\n```\nb\n```\n", ["\n```\n", "never"]) == "a\n```\n"
-    assert cut_at_stop("a", ["never"]) == cut_at_stop("a", []) == "a"
-
-
-def test_onnx_gets_no_more_tokens_for_a_part_of_a_function_than_the_run_did(tmp_path, monkeypatch):
-    runtime = MagicMock()
-    runtime.Tokenizer().encode.return_value = [1, 2, 3]
-    monkeypatch.setitem(sys.modules, "onnxruntime_genai", runtime)
-    monkeypatch.setattr(judging, "load_tokenizer", MagicMock())
-    monkeypatch.setattr(judging, "find_stop_token_ids", lambda *_: [])
-    monkeypatch.setattr(judging, "_render", lambda *_: [])
-    place = Place("project", "a.py", "f", first=1, body=(2, 9), lines=(4, 4), prefill="```python\n")
-    source = ExportSource(StartPoint(str(tmp_path)), "model", tasks={"a": Task("a", "Fill in.", "python", place=place)})
-    judging.answer_by_onnxruntime(source, tmp_path)
-    assert runtime.GeneratorParams().set_search_options.call_args.kwargs["max_length"] == 3 + 2 * LINE_TOKENS
 
 
 def test_what_cannot_be_exported_is_refused_first(tmp_path, monkeypatch):

@@ -16,7 +16,7 @@ from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.records import Case, Sample, Task, VerifyResult
 from haloforge.evaluation.rows import make_sample_row, make_verdict_row
-from haloforge.export import gguf, job, judging, llama_cpp
+from haloforge.export import gguf, job, llama_cpp
 from haloforge.export.modelfile import build_modelfile
 from haloforge.judge.tasks.prompts import write_prompts
 from haloforge.model.checkpoint import find_model
@@ -38,14 +38,18 @@ NO_TIME = {"deadline": SimpleNamespace(seconds_left=1e-9)}
 """Not over, but too short for another file."""
 
 
-def fake_llama_cpp(monkeypatch, tmp_path):
-    """Make each file hold the name of its type, and answer with it. Return the list of the types that get loaded."""
+def fake_llama_cpp(monkeypatch, tmp_path, get_rate=None):
+    """Make each file hold the name of its type, which decides its rate. Return the types that get loaded."""
     loaded = []
     monkeypatch.setattr(gguf, "find_tools", lambda *_: gguf.Tools(tmp_path, ()))
     monkeypatch.setattr(gguf, "convert_model", lambda model, file, converter: file.write_text("f16"))
     monkeypatch.setattr(gguf, "quantise", lambda whole, file, kind, quantiser: file.write_text(kind))
     monkeypatch.setattr(gguf, "load_gguf", lambda file, model: loaded.append(file.read_text()))
-    monkeypatch.setattr(judging, "answer_by_llama_cpp", lambda source, file, model: file.read_text())
+
+    def measure(source, form, file, model):
+        return make_outcomes({"task": get_rate(source, file.read_text())}, {}) if source.tasks else {}
+
+    monkeypatch.setattr(job, "measure_export", measure)
     return loaded
 
 
@@ -64,8 +68,7 @@ def fake_llama_cpp(monkeypatch, tmp_path):
 )
 def test_the_smallest_file_that_keeps_the_gain_stays(tmp_path, monkeypatch, home, options, kept, tried):
     rates = {"f16": 0.6, "q4_0": 0.3, "q4_k_m": 0.55, "q5_k_m": 0.57, "q6_k": 0.58, "q8_0": 0.6}
-    loaded = fake_llama_cpp(monkeypatch, tmp_path)
-    monkeypatch.setattr(judging, "judge_answers", lambda source, kind: make_outcomes({"task": rates[kind]}, {}))
+    loaded = fake_llama_cpp(monkeypatch, tmp_path, lambda source, kind: rates[kind])
     model, out = str(build_model(tmp_path / "m", "llama")), tmp_path / "out"
     file, said = job.export_model(model, "gguf", str(out), quantize="smallest", prompts=TASKS, **options)
     assert [*out.glob("*.gguf")] == [file] == [out / f"m-{kept}.gguf"]
@@ -108,10 +111,7 @@ def test_a_runs_validation_tasks_choose_the_file_and_its_test_tasks_measure_it(t
     # 0.75 is above 90% of the trained rate, but below 0.5 + 0.9 × 0.3 = 0.77. On the test tasks, any type would do.
     rates = {"v0": {"q4_k_m": 0.75, "q5_k_m": 0.78}, "t0": {kept: 0.9}}
     write_run(tmp_path / "run", validation)
-    fake_llama_cpp(monkeypatch, tmp_path)
-    monkeypatch.setattr(
-        judging, "judge_answers", lambda source, kind: make_outcomes({"task": rates[min(source.tasks)][kind]}, {})
-    )
+    fake_llama_cpp(monkeypatch, tmp_path, lambda source, kind: rates[min(source.tasks)][kind])
 
     file, said = job.export_model(str(tmp_path / "run"), "gguf", str(tmp_path / "out"), quantize="smallest")
     assert file.read_text() == kept

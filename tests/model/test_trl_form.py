@@ -14,8 +14,9 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import SampleRequest
 from haloforge.engine.requests import RequestCodec
 from haloforge.engine.settings import EngineSettings
-from haloforge.export import judging
+from haloforge.export import check
 from haloforge.export.source import ExportSource
+from haloforge.generators.runtimes import Completion, RuntimeGenerator
 from haloforge.judge.kinds.reward.verifier import make_verifier_class
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.model.checkpoint import StartPoint
@@ -163,7 +164,7 @@ def test_a_reward_function_gets_what_it_gets_in_trl(tmp_path, case):
 
 
 @pytest.mark.parametrize(("stored_run", "expected"), [({}, THOUGHT), ({"trainers_form": False}, f"<think>\n{THOUGHT}")])
-def test_an_export_is_scored_in_the_form_of_its_run(tmp_path, stored_run, expected):
+def test_an_export_is_scored_in_the_form_of_its_run(tmp_path, monkeypatch, stored_run, expected):
     reward = f"def reward(completions, **_):\n    return [c[0]['content'] == {expected!r} for c in completions]\n"
     (tmp_path / "reward.py").write_text(reward)
     config = RaftConfig(verifier=f"{tmp_path}/reward.py:reward")
@@ -173,4 +174,11 @@ def test_an_export_is_scored_in_the_form_of_its_run(tmp_path, stored_run, expect
     start = StartPoint(make_model(tmp_path / "model", "deepseek_r1_distill"))
     task = parse_task({"id": "a", "prompt": QUESTION}, keep_unread="all")
     source = ExportSource(start, "model", config, {"a": task}, run=folder)
-    assert judging.judge_answers(source, {"a": THOUGHT + END})["a"].score == 1
+
+    class Thinker(RuntimeGenerator):
+        def _complete(self, *_):
+            return Completion("", self._tokenizer.encode(THOUGHT + END), is_cut_off=False)
+
+    monkeypatch.setattr(check, "OnnxGenerator", Thinker)
+    model = Path(start.base_dir)
+    assert check.measure_export(source, "onnx", model, model)["a"].score == 1

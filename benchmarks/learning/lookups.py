@@ -14,8 +14,8 @@ from pathlib import Path
 
 from benchmarks.learning.studies import TOOL_MODEL, Study, format_gain, format_rate, print_table, read_greedy_scores
 from examples.tools import atlas, make_tasks
+from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.run.folders.run import RunFolder
-from haloforge.trainer.sft_rows import read_sft_rows
 
 SEEDS = (0, 1)
 ENVIRONMENT = ("--environment", f"{atlas.__file__}:Atlas", "--set", "generation.max_new_tokens=384")

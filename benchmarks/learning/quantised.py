@@ -15,8 +15,8 @@ import yaml
 from benchmarks.learning import mbpp
 from benchmarks.learning.studies import STUDENT, Study, format_rate, print_table
 from haloforge.export.job import RESULT_FILE
+from haloforge.judge.importers.conversations import parse_sft_row
 from haloforge.model.metadata import read_json_object
-from haloforge.trainer.sft_rows import parse_sft_row
 
 TASKS = 250
 BOOTSTRAP_DRAWS = 10_000

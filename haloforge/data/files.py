@@ -12,6 +12,7 @@ from haloforge.core.files import format_json_line, hold_output, replace_file, re
 from haloforge.core.ownership import remember_written, require_own_file, was_written
 from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
+from haloforge.judge.importers.conversations import parse_sft_row
 from haloforge.judge.importers.folders.layouts import has_tasks, read_folder
 from haloforge.judge.importers.shapes import find_set_format, report_sets
 from haloforge.judge.importers.shapes.image_questions import gather_images
@@ -23,7 +24,6 @@ from haloforge.judge.kinds.sql.rows import is_sql_row, rebase_database
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.image_files import parse_images, rebase_paths
 from haloforge.judge.tasks.prompts import add_solution, parse_prompt, parse_task
-from haloforge.trainer.sft_rows import parse_sft_row
 
 SPLIT_COMMAND = "data split"
 

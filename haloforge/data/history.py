@@ -21,7 +21,7 @@ from haloforge.data.grouping import flatten_reference, join_turns, write_questio
 from haloforge.data.likeness import make_sketch, normalise_text
 from haloforge.data.overlap import remove_boilerplate
 from haloforge.judge.tasks.prompts import name_function
-from haloforge.trainer.sft_rows import SftRow
+from haloforge.judge.tasks.sft_rows import SftRow
 
 HISTORY_FILE = "task_history.json"
 

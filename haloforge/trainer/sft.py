@@ -19,6 +19,7 @@ from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_disk_error
 from haloforge.core.records import TrainingExample
+from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.metadata import read_context_length
 from haloforge.model.rendering import load_tokenizer, render_example, render_text
@@ -28,7 +29,6 @@ from haloforge.trainer.model_trainer import LogRow, ModelTrainer, UpdateReport
 from haloforge.trainer.plan import UpdatePlan, count_tokens
 from haloforge.trainer.schedule import CheckpointSchedule, EvalHistory
 from haloforge.trainer.settings import TrainerSettings, build_sft_settings, build_sft_update
-from haloforge.trainer.sft_rows import SftRow
 
 FINAL_MODEL = "final_model"
 

@@ -28,9 +28,9 @@ from haloforge.data.sets import SETS
 from haloforge.data.splitting import split_rows
 from haloforge.data.stats import describe_file
 from haloforge.jobs.preparation.leaks import drop_leaks
+from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.prompts import read_prompts
-from haloforge.trainer.sft_rows import read_sft_rows
 from tests.support.hub import hub
 
 CASE = {"input": "1 2\n", "output": "3\n"}

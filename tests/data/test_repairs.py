@@ -17,9 +17,9 @@ from haloforge.core.records import LineRepair
 from haloforge.data import repairs
 from haloforge.data.prepare import prepare_data
 from haloforge.data.repair_prompts import write_prompt
+from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import get_verifier
-from haloforge.trainer.sft_rows import read_sft_rows
 
 
 def write_program(name, line):

@@ -33,6 +33,7 @@ from haloforge.improve.history import record_test_tasks, warn_of_new_tasks
 from haloforge.improve.pipeline import Pipeline
 from haloforge.jobs.preparation.references import collect_references
 from haloforge.judge.code_digest import digest_verifier_code
+from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import get_verifier
 from haloforge.model.checkpoint import resolve_start_point
@@ -41,7 +42,6 @@ from haloforge.processes.children import HALOFORGE
 from haloforge.progress.terminal import ERROR_FILE_VARIABLE
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.loop.forecast import Forecast
-from haloforge.trainer.sft_rows import read_sft_rows
 from tests.support.chat_service import serve_chat
 from tests.support.cli import app
 from tests.support.projects import CALC, TEST, write_project

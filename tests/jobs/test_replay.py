@@ -11,7 +11,7 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import TrainingExample
 from haloforge.jobs.preparation.replay import make_replay_examples, mix_in_replay, read_replay_rows
-from haloforge.trainer.sft_rows import SftRow
+from haloforge.judge.tasks.sft_rows import SftRow
 from tests.support.fake_runs import make_run, play
 from tests.support.tiny_models import build_model
 

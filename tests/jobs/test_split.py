@@ -15,9 +15,9 @@ from haloforge.jobs.preparation.leaks import drop_leaked_rows, drop_leaks
 from haloforge.jobs.preparation.split import draw_split, find_unused, separate_validation
 from haloforge.jobs.preparation.tasks import choose_tasks, read_all_tasks
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.run.folders.statistics import make_split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE, write_excerpts
-from haloforge.trainer.sft_rows import SftRow
 from tests.support.public_sets import require_data
 
 LANGUAGES = ("c", "go", "rust")

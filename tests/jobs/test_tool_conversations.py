@@ -15,6 +15,7 @@ from haloforge.jobs.preparation.raft import prepare_run
 from haloforge.jobs.preparation.references import collect_references
 from haloforge.jobs.preparation.sft import prepare_sft
 from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, read_few_shot
+from haloforge.judge.importers.conversations import parse_sft_row
 from haloforge.judge.importers.guesses.messages import format_server_messages
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt
 from haloforge.model.rendering import load_tokenizer, render_task
@@ -22,7 +23,6 @@ from haloforge.model.tool_results import ResultEncoder
 from haloforge.trainer.batches import IGNORED_LABEL, collate
 from haloforge.trainer.scoring import score_sequences
 from haloforge.trainer.sft import make_examples
-from haloforge.trainer.sft_rows import parse_sft_row
 from tests.support.tiny_models import CHATML, build_model
 from tests.support.tool_models import ANSWER, CALL, CALL_TEXT, FUNCTION, QUESTION, RESULT, SCHEMA, build_tool_tokenizer
 

@@ -14,13 +14,13 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Place, Sample, Task, Turn
 from haloforge.engine.requests import cut_sample
 from haloforge.jobs.preparation.sft import prepare_sft
+from haloforge.judge.importers.conversations import parse_sft_row
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.infill import INFILL_FORMATS
 from haloforge.model.project_form import decide_form, record_form
 from haloforge.model.rendering import render_example, render_prompt
 from haloforge.run.folders.output import OutputFolder, resolve_config
-from haloforge.trainer.sft_rows import parse_sft_row
 from tests.support.tiny_models import build_model, build_tokenizer
 
 MARKS = INFILL_FORMATS[0]

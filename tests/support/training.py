@@ -7,9 +7,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from haloforge.core.records import TrainingExample
+from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.trainer.plan import UpdatePlan
 from haloforge.trainer.settings import TrainerSettings
-from haloforge.trainer.sft_rows import SftRow
 
 PLAN = UpdatePlan(learning_rate=5e-3, epochs=1, batch_size=4, warmup_ratio=0.1, seed=3)
 

@@ -12,6 +12,7 @@ import pytest
 
 from haloforge.core.errors import BadInput, LossNotFinite
 from haloforge.core.records import TrainingExample
+from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.trainer.checkpoints import (
     TrainingStopped,
     get_checkpoint_path,
@@ -23,7 +24,6 @@ from haloforge.trainer.model_trainer import ModelTrainer
 from haloforge.trainer.plan import UpdatePlan, order_batches, plan_steps
 from haloforge.trainer.schedule import CheckpointSchedule, EvalHistory
 from haloforge.trainer.sft import SftJob, run_sft, split_rows
-from haloforge.trainer.sft_rows import SftRow
 from haloforge.trainer.weights import get_trainable
 from tests.support.tiny_models import build_adapter, build_model, edit_adapter
 from tests.support.training import PLAN, adapter_tensors, examples, flat, settings, sft_rows

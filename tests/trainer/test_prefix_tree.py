@@ -9,6 +9,7 @@ import pytest
 import torch
 
 from haloforge.core.records import TrainingExample
+from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.trainer import prefix_tree
 from haloforge.trainer.batches import Collator, join_tokens, split_batch
 from haloforge.trainer.memory import TREE_MEMORY_FACTOR
@@ -18,7 +19,6 @@ from haloforge.trainer.predictions import compute_logits, plan_predictions
 from haloforge.trainer.probes import RowProbes
 from haloforge.trainer.schedule import CheckpointSchedule
 from haloforge.trainer.sft import SftJob, run_sft
-from haloforge.trainer.sft_rows import SftRow
 from haloforge.trainer.targets import find_linear_layers
 from tests.support.architectures import GPT_OSS, GRANITE, MODELS
 from tests.support.live_tensors import Live

@@ -17,6 +17,7 @@ from haloforge.core.records import Case, Task, Turn
 from haloforge.data.history import HISTORY_FILE, Role, TaskHistory, convert_row
 from haloforge.jobs.preparation.sft_split import count_digested_rows
 from haloforge.jobs.preparation.tasks import read_tasks
+from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders import layouts
 from haloforge.run.folders.run import TRAINING_FILES, VALIDATION_SET, RunFolder
@@ -24,7 +25,6 @@ from haloforge.run.folders.sft import SftFolder
 from haloforge.run.folders.statistics import Checkpoint, get_split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 from haloforge.trainer.sft import split_rows
-from haloforge.trainer.sft_rows import read_sft_rows
 
 log = logging.getLogger("haloforge")
 

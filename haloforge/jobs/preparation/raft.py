@@ -43,6 +43,7 @@ from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row, name_function
+from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.judge.verifiers import check_ready, get_verifier, kind_of
 from haloforge.judge.verifiers.base import format_reasons
 from haloforge.judge.verifiers.custom import is_custom
@@ -57,7 +58,6 @@ from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.objectives import find_objective
 from haloforge.run.provenance import describe_measurement, find_changed_scoring
 from haloforge.run.reports.tracking import require_trackers
-from haloforge.trainer.sft_rows import SftRow
 from haloforge.trainer.targets import check_lora_settings
 
 log = logging.getLogger("haloforge")

@@ -19,11 +19,11 @@ from haloforge.judge.importers.guesses.messages import parse_turns, split_tool_t
 from haloforge.judge.importers.sources.sources import find_source, read_source_rows
 from haloforge.judge.kinds.project.places import write_reference_answer
 from haloforge.judge.tasks.prompts import add_solution, split_reference
+from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.rendering import load_tokenizer, render_example, render_task
 from haloforge.model.tool_results import ResultEncoder
 from haloforge.run.loop.sources.references import RenderedReference
-from haloforge.trainer.sft_rows import SftRow
 
 log = logging.getLogger("haloforge")
 

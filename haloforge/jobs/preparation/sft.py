@@ -22,7 +22,9 @@ from haloforge.jobs.preparation.replay import mix_in_replay
 from haloforge.jobs.preparation.sft_split import RowSplit, digest_rows, draw_row_split
 from haloforge.jobs.preparation.start import require_method, warn_of_limits
 from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, digest_schemas
+from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.importers.sources.sources import find_source
+from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_context_length
 from haloforge.model.project_form import decide_form
@@ -32,7 +34,6 @@ from haloforge.run.reports.tracking import require_trackers
 from haloforge.trainer.plan import plan_steps
 from haloforge.trainer.settings import build_sft_update
 from haloforge.trainer.sft import measure_rows, split_rows
-from haloforge.trainer.sft_rows import SftRow, read_sft_rows
 from haloforge.trainer.targets import check_lora_settings
 
 log = logging.getLogger("haloforge")

@@ -14,8 +14,8 @@ from haloforge.data.history import TaskHistory, convert_row
 from haloforge.data.lineage import inherit_roles
 from haloforge.jobs.preparation.split import count_new_held_out
 from haloforge.judge.importers.guesses.messages import format_messages
+from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.trainer.sft import shuffle_families
-from haloforge.trainer.sft_rows import SftRow
 
 log = logging.getLogger("haloforge")
 

@@ -25,6 +25,7 @@ from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.split import add_test_set, draw_split, drop_seen_tasks, find_seen_tasks
 from haloforge.jobs.preparation.stored_tasks import StoredTasks
+from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.importers.sources.sources import find_source
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, read_prompts, refuse_evaluation_data
@@ -32,7 +33,6 @@ from haloforge.judge.verifiers.registry import choose_unread
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET, RunFolder
 from haloforge.run.folders.statistics import Split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
-from haloforge.trainer.sft_rows import read_sft_rows
 
 log = logging.getLogger("haloforge")
 

@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 
 from haloforge.core.records import Place, Task
 from haloforge.data.generating.teacher import format_as_answer
-from haloforge.trainer.sft_rows import read_sft_rows
+from haloforge.judge.importers.conversations import read_sft_rows
 from tests.support.chat_service import make_completion
 from tests.support.cli import app
 from tests.support.presets import add_presets

@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Case, Checker, Task, Turn
+from haloforge.judge.importers.conversations import parse_sft_row
 from haloforge.judge.tasks.prompts import (
     compute_content_digest,
     format_prompt_row,
@@ -22,7 +23,6 @@ from haloforge.judge.tasks.prompts import (
     read_prompts,
     write_prompts,
 )
-from haloforge.trainer.sft_rows import parse_sft_row
 from tests.support.public_sets import read_public_set
 
 NAMES = (

@@ -16,10 +16,11 @@ from PIL import Image
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Turn
 from haloforge.data.prepare import TEMPLATES
+from haloforge.judge.importers.conversations import parse_sft_row, read_sft_rows
 from haloforge.judge.tasks.answers import read_answers
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt, read_prompts
+from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.judge.verifiers import get_verifier
-from haloforge.trainer.sft_rows import SftRow, parse_sft_row, read_sft_rows
 
 MBPP = {"text": "Halve.", "code": "def half(n):\r\n  return n // 2", "test_list": ["assert half(4) == 2"]}
 MBPP["test_setup_code"] = ""

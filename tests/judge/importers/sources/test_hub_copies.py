@@ -16,11 +16,11 @@ import pytest
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.jobs.preparation.commits import pin_data_sets
+from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.importers.sources.sources import find_source, pin_commit, unpin_if_outdated
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.rewards.rows import load_rows
 from haloforge.run.folders.output import OutputFolder
-from haloforge.trainer.sft_rows import read_sft_rows
 from tests.support.hub import hub
 from tests.support.hub_client import client, run_command
 

@@ -14,6 +14,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.data.files import extract_question, read_all_rows, write_rows
 from haloforge.jobs.preparation.raft import drop_unusable_queries, prepare_run
+from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.kinds.sql import databases
 from haloforge.judge.tasks.prompts import parse_prompt, read_prompts, write_prompts
 from haloforge.judge.tasks.typed import read_tests
@@ -21,7 +22,6 @@ from haloforge.judge.verifiers import check_ready, get_verifier
 from haloforge.judge.verifiers.cache_keys import serialise_deciding_fields
 from haloforge.rewards import load_rows
 from haloforge.run.folders.task_excerpts import write_excerpts
-from haloforge.trainer.sft_rows import read_sft_rows
 from tests.support.cli import app
 from tests.support.shop import SHOP_SCRIPT, make_task, write_database
 from tests.support.tiny_models import build_model

@@ -8,7 +8,8 @@ import pytest
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Turn
-from haloforge.trainer.sft_rows import SftRow, read_sft_rows
+from haloforge.judge.importers.conversations import read_sft_rows
+from haloforge.judge.tasks.sft_rows import SftRow
 
 
 @pytest.fixture

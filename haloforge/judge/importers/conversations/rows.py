@@ -1,22 +1,24 @@
-"""Reads an SFT dataset into one row for each answer to train on, and reports what is left out.
-
-sft_formats.py parses the formats of datasets, and haloforge.model.rendering turns the rows into tokens.
-"""
+"""Turns one foreign row into the answers to train on, and counts what is left out."""
 
 from __future__ import annotations
 
-import logging
 import re
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
-from pathlib import Path
+from dataclasses import replace
 from typing import Literal
 
 from haloforge.core.errors import BadInput
 from haloforge.core.gaps import GAP_KIND
-from haloforge.core.records import NO_TOOL_USE, Form, ProjectForm, ToolCall, ToolUse, Turn
-from haloforge.judge.answers.lexing import measure_statements, shift_code
+from haloforge.core.records import Form, ToolUse
+from haloforge.judge.importers.conversations.formats import (
+    QUESTION_FIELDS_BY_ANSWER,
+    SYSTEM_FIELDS,
+    Message,
+    find_pair,
+    parse_conversation,
+)
+from haloforge.judge.importers.conversations.quality import list_quality_labels
 from haloforge.judge.importers.guesses.fields import read_first_field
 from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
@@ -27,33 +29,18 @@ from haloforge.judge.importers.guesses.messages import (
     split_tool_turns,
 )
 from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS, parse_schemas
-from haloforge.judge.importers.shapes import find_set_format, report_sets
+from haloforge.judge.importers.shapes import find_set_format
 from haloforge.judge.importers.sources.files import Row, parse_structure
-from haloforge.judge.importers.sources.sources import fetch_if_on_hub, find_base_folder, read_source_rows
 from haloforge.judge.kinds.project.places import write_reference_answer
-from haloforge.judge.kinds.sql.rows import is_sql_row
 from haloforge.judge.tasks.prompts import (
-    EVALUATION_KEY,
     add_solution,
-    format_prompt_row,
     name_function,
     parse_task,
-    refuse_evaluation_data,
 )
-from haloforge.trainer.row_quality import list_quality_labels
-from haloforge.trainer.sft_formats import (
-    EXPECTED_FORMS,
-    QUESTION_FIELDS_BY_ANSWER,
-    SYSTEM_FIELDS,
-    Message,
-    find_pair,
-    parse_conversation,
-)
-
-_log = logging.getLogger(__name__)
+from haloforge.judge.tasks.sft_rows import SftRow
 
 TrainOn = Literal["all", "last"]
-_NO_QUESTION = re.compile(r"[\s.?_–—-]*|\s*(?:n/a|nan|none|null)\s*", re.I)
+NO_QUESTION = re.compile(r"[\s.?_–—-]*|\s*(?:n/a|nan|none|null)\s*", re.I)
 """Matches the placeholders that datasets use for a question that they may not redistribute."""
 _SWITCHES = ("", "none", "on", "off", "true", "false", "low", "medium", "high")
 """In a reasoning field, these values are a setting and not a reasoning trace."""
@@ -64,172 +51,6 @@ _CONTENT_FIELDS = (
     "rationale", "explanation", "code", "starter_code", "options", "choices", "documents",
 )  # fmt: skip
 """Fields that hold parts of a conversation, so the user is warned of any that is not trained on."""
-
-
-@dataclass(frozen=True, slots=True)
-class SftRow:
-    """One answer to train on. Without a `prompt`, all of `completion` is plain text."""
-
-    prompt: str | None
-    completion: str
-    before: tuple[Turn, ...] = ()
-    """The conversation before `prompt`, including the row's own system prompt."""
-    form: Form = field(default_factory=Form)
-    """How the trained model will be prompted. `completion` begins with the form's prefill."""
-    tool_use: ToolUse = NO_TOOL_USE
-    calls: tuple[ToolCall, ...] = ()
-    """The tool calls that follow the text of `completion`."""
-
-    @property
-    def turns(self) -> tuple[Turn, ...]:
-        """The conversation, with the answer as its last message."""
-        question = Turn("user", self.prompt or "")
-        return (*self.before, question, *self.tool_use.turns, Turn("assistant", self.completion, self.calls))
-
-    def with_schemas(self, schemas: tuple[str, ...]) -> SftRow:
-        return replace(self, tool_use=replace(self.tool_use, schemas=schemas))
-
-    @property
-    def family(self) -> str:
-        """A key that is equal for all rows of one question or conversation."""
-        question = next((turn.text for turn in self.before if turn.role == "user"), self.prompt)
-        return self.completion if question is None else question
-
-    def convert(self, name: ProjectForm) -> SftRow:
-        """Convert the row of a project's task to the named form. In a form with a gap, the answer is only the code."""
-        form = self.form.convert(name, self.prompt or "", self.before)
-        if form.gap is None:
-            return self
-
-        after_prefill = self.completion.removeprefix(self.form.prefill)
-        code = after_prefill.partition("\n```")[0].strip("\n")
-
-        # Indent the code to the depth of the gap.
-        depth = 0
-        if form.gap.is_body:
-            depth = min(measure_statements(code, form.gap.language).values(), default=0)
-        indent = "\t" if code.startswith("\t") else " "
-        margin = form.gap.margin + indent * depth
-        return replace(self, completion=shift_code(code, margin, form.gap.language), form=form)
-
-
-@dataclass
-class _Findings:
-    """Statistics and warnings about a file, which are reported once all of its rows have been read."""
-
-    rows: int = 0
-    marked: int = 0
-    """The rows that are marked for evaluation only."""
-    measured: int = 0
-    """The rows that were left out because they are test tasks of a public benchmark."""
-    has_instructions: bool = False
-    """Whether any row has Alpaca's field `instruction`."""
-    left_out: Counter[str] = field(default_factory=Counter)
-    sets: Counter[str] = field(default_factory=Counter)
-    """The number of rows from each public dataset. The key "" counts all other rows."""
-    unclear_labels: dict[str, str] = field(default_factory=dict)
-    """For each quality column with a value that is not understood, where in the file that first occurs."""
-    thought_fields: set[str] = field(default_factory=set)
-
-    def report(self, path: Path) -> None:
-        report_sets(path, self.sets)
-        if self.thought_fields:
-            names = " and ".join(sorted(self.thought_fields))
-            _log.info("%s: the thoughts in %s are learnt with their answers", path, names)
-        for name, place in self.unclear_labels.items():
-            _log.warning(
-                '%s, %s: "%s" may say how good an answer is, but haloforge does not understand its value and trains on '
-                'such rows. Remove the bad ones, or mark them with "label": false',
-                path,
-                place,
-                name,
-            )
-        for reason, count in self.left_out.items():
-            _log.warning("%s: %s is not trained on (in %d of the rows)", path, reason, count)
-
-
-def read_sft_rows(path: str | Path, train_on: TrainOn = "all", evaluation_data: bool = True) -> list[SftRow]:
-    """Read a file, or any other source of rows, into one SftRow for each answer to train on.
-
-    Args:
-        train_on: whether all answers of a conversation are trained on, or only the last.
-        evaluation_data: whether to accept rows that are marked for evaluation only.
-
-    Raises:
-        BadInput: the file is unreadable or empty, or a row has none of the known formats.
-    """
-    path = fetch_if_on_hub(path)
-    folder = find_base_folder(path)
-    parsed: list[tuple[SftRow, bool]] = []
-    findings = _Findings()
-    for place, row in read_source_rows(path, "training data"):
-        findings.rows += 1
-        if _is_marked_for_evaluation(row):
-            findings.marked += 1
-
-        try:
-            row = _add_sql_schema(row, folder)
-            set_format = find_set_format(row)
-            if set_format and not evaluation_data and set_format.is_measured(row):
-                findings.left_out[f"a task that {set_format.name} measures with"] += 1
-                findings.measured += 1
-                continue
-
-            set_name = set_format.name if set_format and _is_task(row) else ""
-            findings.sets[set_name] += 1
-            has_only_input = _has_only_input(row)
-            findings.has_instructions |= not _is_blank(row.get("instruction"))
-            parsed += ((answer, has_only_input) for answer in parse_sft_row(row, train_on, findings.left_out))
-            for name, is_good in list_quality_labels(row):
-                if is_good is None:
-                    findings.unclear_labels.setdefault(name, place)
-            findings.thought_fields |= _list_thought_fields(row)
-        except BadInput as e:
-            raise BadInput(f"{path}, {place}: {e}") from e
-
-    # Beside rows with an instruction, `input` is only an addition such as "in Python". Elsewhere it is the question.
-    rows = [answer for answer, has_only_input in parsed if not (has_only_input and findings.has_instructions)]
-    if len(rows) < len(parsed):
-        findings.left_out['an answer to an "input" without its "instruction"'] = len(parsed) - len(rows)
-    findings.report(path)
-
-    if not evaluation_data:
-        refused = findings.marked if rows else max(findings.marked, findings.measured)
-        refuse_evaluation_data(refused, findings.rows, path, "train_on_evaluation_data")
-    if not rows and findings.rows:
-        raise BadInput(f"training data {path} has no rows to learn from; left out: {'; '.join(findings.left_out)}")
-    if not rows:
-        raise BadInput(f"training data {path} has no rows; {EXPECTED_FORMS}")
-    return rows
-
-
-def _has_only_input(row: Row) -> bool:
-    """Whether all of the row's question is its field `input`."""
-    pair = find_pair(row)
-    if pair is None or read_first_field(row, CONVERSATION_FIELDS) or _is_blank(row.get("input")):
-        return False
-    question_field, _ = pair
-    return question_field == "input" or _is_blank(row[question_field])
-
-
-def _is_blank(value: object) -> bool:
-    return value is None or (isinstance(value, str) and bool(_NO_QUESTION.fullmatch(value)))
-
-
-def _is_marked_for_evaluation(row: Row) -> bool:
-    metadata = row.get("metadata")
-    return bool(row.get(EVALUATION_KEY) or (isinstance(metadata, dict) and metadata.get(EVALUATION_KEY)))
-
-
-def _add_sql_schema(row: Row, folder: Path) -> Row:
-    """Add the schema to a SQL task's prompt, as RAFT does. Any other row is returned unchanged."""
-    written_answer_fields = (*CONVERSATION_FIELDS, *QUESTION_FIELDS_BY_ANSWER.keys() - {"reference"})
-    if not is_sql_row(row) or read_first_field(row, written_answer_fields):
-        return row
-
-    row = format_prompt_row(parse_task(row, folder))
-    row.pop("query", None)
-    return row
 
 
 def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | None = None) -> Iterator[SftRow]:
@@ -254,7 +75,7 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
         yield SftRow(task.text, write_reference_answer(task), task.before, task.form, task.tool_use)
         return
     schemas = parse_schemas(row)
-    if _is_task(row):
+    if is_task(row):
         row = _read_task(row)
 
     used_fields, messages = parse_conversation(row)
@@ -292,7 +113,7 @@ def _add_prefill(answer: SftRow, row: Row) -> SftRow:
     return replace(answer, form=Form(prefill=prefill, fills_gap=row.get("category") == GAP_KIND))
 
 
-def _list_thought_fields(row: Row) -> set[str]:
+def list_thought_fields(row: Row) -> set[str]:
     """Return the fields in which the row's messages have reasoning traces."""
     names = set()
     for conversation in filter(is_conversation, row.values()):
@@ -312,7 +133,7 @@ def _list_answers(
 
     def has_question(number: int) -> bool:
         is_follow_up = number > first_question + 1
-        return is_follow_up or not _NO_QUESTION.fullmatch(messages[number - 1].text)
+        return is_follow_up or not NO_QUESTION.fullmatch(messages[number - 1].text)
 
     # Each list filters the one before it, and the user is warned of every filter that drops something.
     replies = [number for number, turn in enumerate(messages) if turn.role == "assistant"]
@@ -342,7 +163,7 @@ def _list_answers(
         yield SftRow(question.text, answer.text, tuple(before), tool_use=ToolUse(turns=tool_turns), calls=answer.calls)
 
 
-def _is_task(row: Row) -> bool:
+def is_task(row: Row) -> bool:
     """Whether the row needs its dataset's own reader. In LeetCodeDataset, for example, `prompt` is test code."""
     set_format = find_set_format(row)
     if set_format is None or read_first_field(row, CONVERSATION_FIELDS):

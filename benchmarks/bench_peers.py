@@ -48,7 +48,7 @@ PLAIN_CYCLE = (
 
 def time_haloforge(options: argparse.Namespace, run: Path) -> float:
     config = schema.load(RaftConfig, schema.find_config(options.config))
-    (_, prompts, _), _ = choose_tasks(config, {}, read_all_tasks(config, {}))
+    (_, prompts, _), _ = choose_tasks(config, read_all_tasks(config, {}))
     spread = list(prompts.values())[:: max(1, len(prompts) // options.prompts)][: options.prompts]
     file = run.with_name("prompts.jsonl")
     file.write_text("".join(format_json_line(format_prompt_row(prompt)) for prompt in spread))

@@ -19,8 +19,8 @@ from haloforge.evaluation.abstention import read_floor, settle_abstentions
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.verified import collect_outcomes
 from haloforge.jobs.preparation.lengths import fit_to_context
-from haloforge.jobs.preparation.split import add_test_set, separate_validation
-from haloforge.jobs.preparation.tasks import keep_stored_prompts, read_all_tasks, read_tasks_for
+from haloforge.jobs.preparation.run_store import read_held_out
+from haloforge.jobs.preparation.tasks import read_tasks_for
 from haloforge.jobs.preparation.tools import offer_tools
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
@@ -138,27 +138,23 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
         return source
 
     # The config's relative paths refer to the folder in which the run was started.
-    identity = run.statistics["run"].get("identity") or {}
     launch_folder = Path(read_status(folder, count_rows=False).launch.folder)
     if launch_folder.is_dir():
         source = replace(source, working_folder=launch_folder)
     source = replace(source, has_tools=config.episodes.has_tools)
     try:
         with chdir(source.working_folder):
-            _, own_tasks, named_sets = read_all_tasks(config, identity)
+            validation_tasks, held_out = read_held_out(config, run)
             changes = find_changed_scoring(config, get_provenance(run.statistics))
     except BadInput as e:
         raise BadInput(f"{e}. The run's tasks measure the export: name others with --prompts, or add --no-check") from e
     split = get_split(run.statistics)
-    held_out = add_test_set(split, own_tasks, named_sets)
-    _, validation_tasks = separate_validation(split, own_tasks, held_out)
     if changes:
         log.warning("the export is not compared with the run's scores, because %s since the run", changes.describe())
 
     def add_tasks(set_name: str, members: Mapping[str, Task], list_rows: _ListRows) -> ExportSource:
-        tasks = keep_stored_prompts(_take_first(members, max_tasks), identity)
         with chdir(source.working_folder):
-            tasks = offer_tools(config, tasks)
+            tasks = offer_tools(config, _take_first(members, max_tasks))
         with_tasks = replace(source, tasks=tasks, groups=split["groups"].get(set_name, {}))
         return with_tasks if changes else _add_scores(with_tasks, run.best, list_rows)
 

@@ -253,7 +253,7 @@ def _compare_with_stored_run(folder: RunFolder, config: RaftConfig, prepared: Pr
 
 def _require_same_run(folder: RunFolder, config: RaftConfig, prepared: PreparedRun) -> None:
     """Raises BadInput, with the differences, if the stored run has other settings, tasks or starting weights."""
-    from haloforge.jobs.preparation.stored_tasks import StoredTasks
+    from haloforge.jobs.preparation.initial_tasks import InitialTasks
     from haloforge.jobs.preparation.tasks import SCHEMAS_KEY
     from haloforge.judge.verifiers.reward_digest import is_same_python_object
 
@@ -264,8 +264,11 @@ def _require_same_run(folder: RunFolder, config: RaftConfig, prepared: PreparedR
 
     # What follows may change, because the record of the measurements covers it.
     before[SCHEMAS_KEY] = identity.get(SCHEMAS_KEY)
-    if StoredTasks(folder).are_versions_of(prepared.training, prepared.measured_tasks):
+    if InitialTasks(folder).are_versions_of(prepared.training, prepared.measured_tasks):
         before["prompts_digest"] = identity["prompts_digest"]
+    if not prepared.imported_from:  # these sources have the same bytes, wherever they lie
+        for block, key in (("generation", "few_shot"), ("replay", "file"), ("raft", "teacher_answers")):
+            before[block][key] = identity[block][key]
     verifier = before["verifier"]
     if is_same_python_object(verifier["type"], config.verifier.type):
         verifier["type"] = config.verifier.type

@@ -153,7 +153,7 @@ def _record_identity(
     folder: RunFolder, identity: dict[str, Any], config: RaftConfig, prepared: PreparedRun, nodes: dict[str, Any]
 ) -> None:
     """Store the run's identity and settings. Call it after the actors start, so that no refused setting is stored."""
-    prepared.record_tasks(folder)
+    prepared.record_tasks(folder, config)
     run = folder.statistics["run"]
     run["name"] = folder.path.name
     run["set_keys"] = list(prepared.set_keys)

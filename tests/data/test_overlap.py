@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import unicodedata
-from dataclasses import replace
 
 import pytest
 from hypothesis import given, settings
@@ -117,17 +116,3 @@ def test_questions_under_one_schema_can_be_split(tmp_path):
     schema = "\n".join(f"table{number}(id, name{number}, size{number}, year{number})" for number in range(20))
     rows = [{"prompt": f"{schema}\n\n{question}"} for question in QUESTIONS]
     assert sum(split_rows(rows, tmp_path, [0.5, 0.5], seed=0)) >= 6
-
-
-def test_a_run_that_began_when_a_schema_counted_as_a_leak_keeps_its_prompts(tmp_path):
-    build_model(tmp_path / "model")
-    for name, questions in (("train", QUESTIONS), ("test", ["what is the largest city in ohio state"])):
-        rows = (json.dumps({"prompt": f"{SCHEMA}\n\n{question}", "language": "c"}) for question in questions)
-        (tmp_path / f"{name}.jsonl").write_text("\n".join(rows))
-    files = {"model": str(tmp_path / "model"), "prompts": str(tmp_path / "train.jsonl")}
-    settings = {"generation": {"max_new_tokens": 8}, "evaluation": {"prompts": str(tmp_path / "test.jsonl")}}
-    config = RaftConfig.model_validate(files | settings)
-    new = prepare_run(config)
-    begun = replace(new, tasks=drop_leaks(new.tasks, new.held_out, skips_boilerplate=False))
-    assert len(begun.tasks) < len(new.tasks) == len(QUESTIONS)
-    assert prepare_run(config, {"prompts_digest": begun.prompts_digest}).tasks == begun.tasks

@@ -16,6 +16,7 @@ from haloforge.model.checkpoint import StartPoint, is_model, resolve_start_point
 from haloforge.model.rendering import load_tokenizer
 from haloforge.model.weight_files import change_config
 from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import make_statistics
 from haloforge.run.reports.model_card import format_serve_command, make_portable
 from tests.support.hub import COMMIT, hub
 from tests.support.published_layouts import build_published_model
@@ -160,7 +161,7 @@ def test_an_adapter_of_a_model_from_the_hub_names_it_and_loads_without_our_cache
         {"cycle": 0, "eval": {"a": {"prompts": 4, "greedy": 0.5}}},
         {"cycle": 1, "eval": {"a": {"prompts": 4, "greedy": 0.75}}},
     ]
-    make_portable(adapter, base, "mine", {"run": {}, "best_cycle": 1, "cycles": cycles, "checkpoints": []})
+    make_portable(adapter, base, "mine", make_statistics() | {"best_cycle": 1, "cycles": cycles})
     card = (adapter / "README.md").read_text()
     assert all(text in card for text in ("base_model: owner/model\n", f"(revision {COMMIT})", "| 1 | 0.750 ["))
     assert str(tmp_path) not in card + (adapter / "adapter_config.json").read_text()

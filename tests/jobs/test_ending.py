@@ -69,7 +69,8 @@ def test_a_run_that_healed_itself_says_how_often(tmp_path, monkeypatch):
 def write_run(path, *cycles, updates=(), **identity):
     """A run folder with these entries after cycle 0's, of which the last has these updates."""
     run = RunFolder(path)
-    run.statistics |= {"run": {"identity": identity}, "cycles": [{"cycle": 0, "complete": True, "eval": {"a": {}}}]}
+    run.statistics["run"]["identity"] = identity
+    run.statistics |= {"cycles": [{"cycle": 0, "complete": True, "eval": {"a": {"intervals": {}}}}]}
     run.statistics["cycles"] += [{"cycle": number, **entry} for number, entry in enumerate(cycles, 1)]
     (path / f"cycle_{len(cycles)}_updates.jsonl").write_text("".join(map(format_json_line, updates)))
     return run
@@ -96,6 +97,7 @@ def test_a_worse_model_gets_a_lower_rate_unless_it_is_a_control(tmp_path):
 def test_a_cycle_that_the_deadline_ended_is_explained_by_its_updates(tmp_path, solved, left_out, cause):
     update = {"prompts": {"a": 4, "b": 4}, "solved": solved, "left_out": left_out, "report": {"optimizer_steps": 3}}
     update["seconds"] = {"generate_and_verify": 2.0, "train": 1.0}
+    update["unfinished"] = left_out
     run = write_run(tmp_path, DROPPED, {}, updates=[update] * 2)
     said = advice.explain_no_gain(run, is_worse=False)
     assert (said.startswith(cause), "continue" in said) == (True, True)

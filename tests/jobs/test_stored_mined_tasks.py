@@ -6,7 +6,8 @@ from dataclasses import replace
 
 from haloforge.core.files import format_json_line
 from haloforge.core.records import Place, Task
-from haloforge.jobs.preparation.stored_tasks import StoredTasks
+from haloforge.jobs.preparation.initial_tasks import InitialTasks
+from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 
 
@@ -16,7 +17,7 @@ def test_a_mined_task_is_the_stored_one_whatever_its_prompt_shows(tmp_path):
     row = {"id": task.id, "prompt": 'PASSWORD = "hunter2"', "held_out": None}
     (tmp_path / EXCERPTS_FILE).write_text(format_json_line(row))
 
-    stored = StoredTasks(tmp_path)
+    stored = InitialTasks(RunFolder(tmp_path))
     assert stored.are_versions_of({task.id: task}, {})
     assert not stored.have_prompts_of([task])
     assert not stored.are_versions_of({task.id: replace(task, place=None)}, {})

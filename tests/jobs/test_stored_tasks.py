@@ -1,8 +1,11 @@
-"""Which changes of its tasks a stored run goes on with, and what it then measures again."""
+"""A run stores its tasks: when they serve, which changes it goes on with, and what it then measures again."""
 
 from __future__ import annotations
 
 import json
+import shutil
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -13,6 +16,7 @@ from haloforge.jobs.raft_setup import _record_identity
 from haloforge.judge.provenance import Changes
 from haloforge.judge.verifiers.stub_trial import StubTrial
 from haloforge.run.folders.task_excerpts import write_excerpts
+from haloforge.run.folders.task_store import STORE_FILE
 from haloforge.run.loop.remeasuring import keep_provenance
 from tests.support.tiny_models import build_model
 
@@ -40,16 +44,25 @@ def begin(training=WORDS[:6], held_out=WORDS[6:], answer="1", has_ids=True, is_r
             rows = [row | {"id": f"{file}{number}"} for number, row in enumerate(rows)]
         Path(file).write_text("".join(json.dumps(row) + "\n" for row in rows))
 
+    changes, prepared = start(is_released)
+    return changes, list(prepared.training)
+
+
+def start(is_released=False, **settings):
     values = {"model.name": "base", "prompts": "tasks.jsonl", "evaluation.prompts": "test.jsonl", "output_dir": "run"}
-    config, prepared, folder = raft._check_inputs(raft.resolve_config(None, values), fresh=False)
+    config, prepared, folder = raft._check_inputs(raft.resolve_config(None, values | settings), fresh=False)
     with folder.hold(fresh=False):
         changes = raft._compare_with_stored_run(folder, config, prepared)
         _record_identity(folder, prepared.identity(config), config, prepared, {})
-        if not is_released:
-            with keep_provenance(folder, prepared.describe(config), Changes()):
-                pass
+        with keep_provenance(folder, prepared.describe(config), Changes()):
+            pass
         write_excerpts(folder.path, prepared.training, prepared.held_out)
-    return list(changes.details), list(prepared.training)
+        if is_released:
+            folder.statistics["schema"] = 1
+            del folder.statistics["run"]["provenance"]
+            folder.save()
+            (folder.path / STORE_FILE).unlink()
+    return list(changes.details), prepared
 
 
 @pytest.mark.few(1)
@@ -104,3 +117,53 @@ def test_other_tasks_are_another_run(change):
     begin()
     with pytest.raises(BadInput, match="cannot be resumed"):
         begin(**change)
+
+
+def test_unchanged_sources_are_not_imported_again(monkeypatch):
+    _, ids = begin()
+    monkeypatch.delattr("haloforge.jobs.preparation.raft._import_tasks")
+    assert begin() == ([], ids)
+
+
+def test_a_moved_run_goes_on_without_its_sources_home_and_working_directory(tmp_path, monkeypatch, caplog):
+    begin()
+    Path("replay.jsonl").write_text(json.dumps({"prompt": "Why?", "completion": "Because."}) + "\n")
+    messages = [{"role": "user", "content": "apples?"}, {"role": "assistant", "content": "It is 1."}]
+    Path("teacher.jsonl").write_text(json.dumps({"id": "tasks.jsonl0", "messages": messages}) + "\n")
+    settings = {"output_dir": "all", "replay.file": "replay.jsonl", "raft.teacher_answers": "teacher.jsonl"}
+    _, first = start(**settings)
+
+    Path("elsewhere").mkdir()
+    shutil.move("all", tmp_path / "elsewhere" / "all")
+    monkeypatch.chdir(tmp_path / "elsewhere")
+    monkeypatch.setenv("HALOFORGE_HOME", str(tmp_path / "other home"))
+    changes, moved = start(**settings)
+
+    assert (changes, moved.tasks, moved.held_out, moved.replay) == ([], first.tasks, first.held_out, first.replay)
+    assert moved.references.texts["tasks.jsonl0"] == "It is 1."
+    assert "cannot be found, so the tasks that are stored in" in caplog.text
+
+
+def test_a_misspelt_source_is_not_taken_for_one_that_is_gone():
+    begin()
+    with pytest.raises(BadInput, match=r"'taks\.jsonl' not found"):
+        start(prompts="taks.jsonl")
+
+
+def test_sql_tasks_follow_their_database_or_name_it(tmp_path):
+    Path("data").mkdir()
+    with closing(sqlite3.connect("data/shop.db")) as database:
+        database.executescript("CREATE TABLE fruit (name); INSERT INTO fruit VALUES ('fig'), ('plum')")
+    rows = [{"prompt": f"{word}?", "database": "shop.db", "reference": "SELECT name FROM fruit"} for word in WORDS[:2]]
+    Path("data/tasks.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    settings = {"evaluation.prompts": None, "verifier.args": {"copies": False}, "verifier.type": "sql"}
+    start(prompts="data/tasks.jsonl", **settings)
+
+    shutil.copytree("data", "upload")
+    changes, prepared = start(prompts="upload/tasks.jsonl", **settings)
+    assert (changes, prepared.imported_from) == ([], None)
+    assert {task.database.path for task in prepared.every_task} == {str(tmp_path / "upload" / "shop.db")}
+
+    shutil.rmtree("data")
+    with pytest.raises(BadInput, match=r"data/shop\.db, which a task names, is missing"):
+        start(prompts="data/tasks.jsonl", **settings)

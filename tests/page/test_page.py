@@ -103,6 +103,7 @@ def test_answers_with_help_or_without_a_verdict_are_in_no_pair(copy):
 def test_the_rates_of_an_earlier_release_get_intervals_by_its_stored_groups(copy):
     file = copy / "raft_statistics.json"
     statistics = json.loads(file.read_text())
+    statistics["schema"] = 1
     statistics["run"]["split"] = make_split() | {"groups": {"seen": {f"h/{n}": n // 4 for n in range(12)}}}
     for entry in statistics["cycles"]:
         del entry["eval"]["seen"]["intervals"]

@@ -35,6 +35,8 @@ def pin_data_sets(config: _Config, is_resumed: bool) -> _Config:
 
 def _pin(value: str | dict[str, str], stored: Any) -> str | dict[str, str]:
     """Pin a name, or the names of several evaluation sets."""
+    if value == stored:  # a path that is gone may look like the name of a data set
+        return value
     if isinstance(value, str):
         return pin_commit(value, stored if isinstance(stored, str) else None)
     stored_sets = stored if isinstance(stored, dict) else {}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Mapping, Sequence
+from operator import attrgetter
 
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
@@ -38,9 +39,7 @@ def drop_benchmark_tasks(tasks: Mapping[str, Task], file: str) -> dict[str, Task
     return {id_: task for id_, task in tasks.items() if not task.origin.is_measured}
 
 
-def drop_leaks(
-    tasks: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task]], skips_boilerplate: bool = True
-) -> dict[str, Task]:
+def drop_leaks(tasks: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task]]) -> dict[str, Task]:
     """Drop the prompts that are near-duplicates of held-out ones, or show the same images.
 
     Raises BadInput if none are left.
@@ -49,7 +48,7 @@ def drop_leaks(
     ids = list(tasks)
     texts = [write_question(tasks[id_]) for id_ in ids]
 
-    leaks = find_leaks(texts, held_out_texts, one_author=True, skips_boilerplate=skips_boilerplate)
+    leaks = find_leaks(texts, held_out_texts, one_author=True)
     if leaks:
         example = (
             f"{quote_text(ids[leaks[0].text_index])} resembles {quote_text(leaks[0].measured_name)} ({leaks[0].reason})"
@@ -69,6 +68,17 @@ def drop_leaks(
 
     leaked_indices = {leak.text_index for leak in leaks}
     return {id_: tasks[id_] for index, id_ in enumerate(ids) if index not in leaked_indices}
+
+
+def find_distant_relatives(tasks: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task]]) -> set[str]:
+    """Return the ids of the tasks that share much with a held-out one, be it only boilerplate or the last message."""
+    ids = list(tasks)
+    related = set()
+    for write in (write_question, attrgetter("subject")):
+        held_out_texts = [(id_, write(task)) for members in held_out.values() for id_, task in members.items()]
+        leaks = find_leaks(list(map(write, tasks.values())), held_out_texts, one_author=True, skips_boilerplate=False)
+        related |= {ids[leak.text_index] for leak in leaks}
+    return related
 
 
 def find_shown_tasks(tasks: Iterable[Task], candidates: Iterable[Task]) -> list[Task]:

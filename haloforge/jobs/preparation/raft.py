@@ -6,7 +6,7 @@ import hashlib
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -15,31 +15,39 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ProjectForm, Task, TrainingExample
 from haloforge.data.history import HISTORY_FILE, Role, TaskHistory, convert_row
+from haloforge.demo.folder import DemoFolder
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.jobs.preparation.commits import pin_data_sets
-from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks
+from haloforge.jobs.preparation.initial_tasks import InitialTasks
 from haloforge.jobs.preparation.lengths import check_lengths, fit_answer_length
 from haloforge.jobs.preparation.memory import require_raft_memory
 from haloforge.jobs.preparation.own_verifier import try_own_verifier
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt, add_language_hint
 from haloforge.jobs.preparation.references import ReferenceAnswers, collect_references
 from haloforge.jobs.preparation.replay import make_replay_examples, read_replay_rows
+from haloforge.jobs.preparation.run_store import RunInputs, digest_sources, read_inputs, store_inputs
 from haloforge.jobs.preparation.split import add_missing_groups, drop_ids, find_unused, separate_validation
-from haloforge.jobs.preparation.start import find_start, require_method, use_trained_prompt_format, warn_of_limits
-from haloforge.jobs.preparation.stored_tasks import StoredTasks
+from haloforge.jobs.preparation.start import (
+    find_resumed_start,
+    find_start,
+    require_method,
+    use_trained_prompt_format,
+    warn_of_limits,
+)
 from haloforge.jobs.preparation.tasks import (
     Tasks,
     choose_tasks,
     digest_schemas,
-    keep_stored_prompts,
+    find_demo,
     make_bad_rows,
     read_all_tasks,
+    restore_ids,
 )
 from haloforge.jobs.preparation.tools import offer_tools, require_tool_format, use_environment_reward
+from haloforge.jobs.preparation.unfit_tasks import Earlier, drop_unfit_tasks
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
-from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row, name_function
@@ -51,8 +59,8 @@ from haloforge.judge.verifiers.registry import find_refused
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.project_form import apply_form, decide_form, set_form
 from haloforge.run.folders.run import TEST_SET, RunFolder
-from haloforge.run.folders.statistics import Split, get_provenance, make_split
-from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
+from haloforge.run.folders.statistics import Split, get_provenance, make_split, make_statistics
+from haloforge.run.folders.task_store import Source
 from haloforge.run.loop.sources.curriculum import Curriculum, choose_curriculum
 from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.objectives import find_objective
@@ -93,6 +101,12 @@ class PreparedRun:
     """The tasks by their role, as the next run will read them: without the hints that this one adds."""
     set_keys: Sequence[str] = ()
     """The settings that the user has set."""
+    imported_from: Mapping[str, Source] | None = None
+    """The sources, if this command has imported them. None: the tasks are those that the run has stored."""
+    dropped: Sequence[str] = ()
+    hidden_fields: Sequence[str] = ()
+    """See `RunRecord` for these two."""
+    replay_rows: Sequence[SftRow] = ()
 
     @cached_property
     def training(self) -> dict[str, Task]:
@@ -140,8 +154,8 @@ class PreparedRun:
         held_out = {name: change(group) for name, group in self.held_out.items()}
         return replace(self, tasks=change(self.tasks), held_out=held_out)
 
-    def record_tasks(self, folder: RunFolder) -> None:
-        """Put the split into the statistics, and any new tasks into the history. The caller saves the statistics."""
+    def record_tasks(self, folder: RunFolder, config: RaftConfig) -> None:
+        """Store what was imported, with its split and its history. The caller saves the statistics."""
         run = folder.statistics["run"]
         run["split"] = self.split
         run["unjudged"] = self.unjudged
@@ -154,6 +168,15 @@ class PreparedRun:
             history = TaskHistory.read(folder.path) if has_history else TaskHistory(dict(self.history.entries))
             history.add_tasks(self.as_read)
             history.write(folder.path)
+
+        if self.imported_from:
+            run["dropped"] = list(self.dropped)
+            run["hidden_fields"] = list(self.hidden_fields)
+            if run["identity"]:  # or else a kill would leave the new rows with the split of the old ones
+                folder.save()
+            teacher_answers = self.references.from_teacher if self.references else ()
+            inputs = RunInputs(self.tasks, self.held_out, self.replay_rows, teacher_answers)
+            store_inputs(folder.path, config, self.imported_from, inputs)
 
     def make_curriculum(self, config: RaftConfig, folder: RunFolder) -> Curriculum:
         return choose_curriculum(TrainingTasks(self.training, config, folder), self.references, self.control_of)
@@ -177,12 +200,12 @@ class PreparedRun:
         stored = Provenance.from_json(current.to_json() | record)
         if "tasks" not in record and stored.reward.get("code") == current.reward.get("code"):
             stored = replace(stored, reward=current.reward)
-        if "prompts" not in record and not StoredTasks(folder).have_prompts_of(self.every_task):
+        if "prompts" not in record and not InitialTasks(folder).have_prompts_of(self.every_task):
             stored = replace(stored, prompts="")
         return stored.find_changes(current)
 
     def matches_stored_tasks(self, stored_identity: Mapping[str, Any]) -> bool:
-        """Whether the run was started with exactly these prompts. If so, it keeps them despite any newer filter."""
+        """Whether the run was started with exactly these tasks."""
         return "prompts_digest" in stored_identity and self.prompts_digest == stored_identity["prompts_digest"]
 
     @cached_property
@@ -200,9 +223,9 @@ def check_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = No
     require_trackers(config)
     find_objective(config.raft)
     config = pin_data_sets(config, bool(stored_identity))
-    config = use_environment_reward(fit_answer_length(config))
-    if not stored_identity:
-        config = use_trained_prompt_format(config)
+    if not stored_identity:  # a resumed run has stored both
+        config = use_trained_prompt_format(fit_answer_length(config))
+    config = use_environment_reward(config)
 
     prepared = prepare_run(config, stored_identity)
     assert prepared.first_prompt is not None
@@ -230,48 +253,22 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
         )
     assert config.prompts is not None
 
-    # The tasks, the model, and the split, which depends on what the model has been trained on.
-    bad_rows = make_bad_rows(config)
     output = paths.resolve_output(config.output_dir)
-    control_of = paths.find_input(config.raft.control_of, "run") if config.raft.control_of else None
-    stored_split = _read_split(output if stored_identity else control_of)
-    resumed = output if stored_identity else None
-    all_tasks = read_all_tasks(config, stored_identity, bad_rows)
-    start = find_start(config, all_tasks.demo)
-    history = read_history(start, resumed)
-    (demo, tasks, held_out), split = choose_tasks(config, stored_identity, all_tasks, stored_split, history)
+    resumed = RunFolder.read(output) if stored_identity else None
+    demo = find_demo(config, stored_identity)
 
-    start = start.with_permanent_folders()
-    check_lora_settings(config, start)
-    verifier = kind_of(config.verifier.type)
-    languages = tuple(verifier.rows) if issubclass(verifier, ProgramVerifier) else ()
-    require_method(config, start)
-    warn_of_limits(config, start)
-    prepared = PreparedRun(
-        output, tasks, held_out, start, control_of, languages=languages, split=split, history=history
-    )
-    prepared = prepared.with_groups(lambda group: offer_tools(config, keep_stored_prompts(group, stored_identity)))
-    require_tool_format(config, start.base_dir, prepared.every_task[0])
-
-    # Leave out the tasks that cannot be verified.
-    if resumed and not is_custom(config.verifier.type):
-        prepared = replace(prepared, unjudged=_find_unjudged(prepared.every_task, config, resumed))
-    prepared = _drop_unverifiable(prepared, config, bad_rows)
-    prepared = replace(prepared, tasks=drop_unusable_queries(prepared.tasks, prepared.held_out, config, resumed))
-    if config.generation.tell_language:
-        prepared = prepared.with_each(lambda task: add_language_hint(task, languages, config.generation.system_prompt))
-
-    # Keep evaluation data out of training. A resumed run keeps the prompts that it began with.
-    skips_leak_checks = demo is not None or config.train_on_evaluation_data
-    if not skips_leak_checks and not prepared.matches_stored_tasks(stored_identity):
-        prepared = _drop_leaks(prepared, stored_identity)
-    if not prepared.matches_stored_tasks(stored_identity):
-        if not skips_leak_checks:
-            prepared = replace(prepared, tasks=drop_benchmark_tasks(prepared.tasks, config.prompts))
-        prepared = prepared.with_each(name_function)
-    if not (skips_leak_checks or stored_split):
-        split["unused"] = sorted({*split["unused"], *find_unused(split, prepared.tasks)})
-    add_missing_groups(split, prepared.validation, prepared.held_out)
+    # The tasks: those that the run has stored, unless their sources have changed.
+    sources = digest_sources(config)
+    stored = read_inputs(output, config, sources) if resumed else None
+    if resumed and stored:
+        as_read = Tasks(demo, stored.tasks, stored.held_out)
+        split = resumed.statistics["run"]["split"]
+        prepared = replace(_begin(config, demo, resumed), tasks=stored.tasks, held_out=stored.held_out, split=split)
+        prepared = _check_tasks(prepared, config, make_bad_rows(config), resumed)
+    else:
+        prepared, as_read = _import_tasks(config, demo, resumed)
+        prepared = replace(prepared, imported_from=sources)
+    start = prepared.start
 
     if not prepared.training:
         raise BadInput("every prompt is held out, so none is left to train on; lower evaluation.validation_share")
@@ -290,11 +287,84 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
         task for members in (prepared.validation, *prepared.test_sets.values()) for task in members.values()
     ]
     max_tokens = first_prompt.longest_tokens + config.generation.max_new_tokens
-    replay_rows = read_replay_rows(config, held_out_tasks)
-    replay = make_replay_examples(config, replay_rows, start.base_dir, max_tokens)
-    prepared = replace(prepared, references=collect_references(config, start, prepared.training), replay=replay)
-    as_read = _sort_by_role(prepared, Tasks(demo, tasks, held_out), replay_rows)
-    return replace(prepared, first_prompt=first_prompt, project_form=config.generation.project_form, as_read=as_read)
+    replay_rows = stored.replay_rows if stored else read_replay_rows(config, held_out_tasks)
+    return replace(
+        prepared,
+        first_prompt=first_prompt,
+        project_form=config.generation.project_form,
+        replay_rows=replay_rows,
+        replay=make_replay_examples(config, replay_rows, start.base_dir, max_tokens),
+        references=collect_references(config, start, prepared.training, stored.teacher_answers if stored else ()),
+        as_read=_sort_by_role(prepared, as_read, replay_rows),
+    )
+
+
+def _begin(config: RaftConfig, demo: DemoFolder | None, resumed: RunFolder | None) -> PreparedRun:
+    """Find and check the starting model, and return a run that has no tasks yet."""
+    start = find_resumed_start(config, demo, resumed) if resumed else find_start(config, demo)
+    history = read_history(start, resumed.path if resumed else None)
+    start = start.with_permanent_folders()
+    check_lora_settings(config, start)
+    require_method(config, start)
+    warn_of_limits(config, start)
+
+    verifier = kind_of(config.verifier.type)
+    languages = tuple(verifier.rows) if issubclass(verifier, ProgramVerifier) else ()
+    output = paths.resolve_output(config.output_dir)
+    return PreparedRun(output, {}, {}, start, _find_real_run(config), languages=languages, history=history)
+
+
+def _find_real_run(config: RaftConfig) -> Path | None:
+    return paths.find_input(config.raft.control_of, "run") if config.raft.control_of else None
+
+
+def _import_tasks(config: RaftConfig, demo: DemoFolder | None, resumed: RunFolder | None) -> tuple[PreparedRun, Tasks]:
+    """Import, split and check the tasks. Also return them as they were read."""
+    # A resumed run keeps its own split and form of prompts, and a control run takes those of the real run.
+    real_run = _find_real_run(config)
+    leader = resumed or (RunFolder.read(real_run) if real_run else None)
+    record = leader.statistics["run"] if leader else make_statistics()["run"]
+    stored_split = record["split"] if record["identity"] else None
+
+    bad_rows = make_bad_rows(config)
+    all_tasks = read_all_tasks(config, record["identity"] if resumed else {}, bad_rows, record["hidden_fields"])
+    initial = InitialTasks(resumed) if resumed else None
+    if initial:
+        all_tasks = restore_ids(all_tasks, initial)
+
+    prepared = _begin(config, demo, resumed)
+    as_read, split = choose_tasks(config, all_tasks, stored_split, prepared.history)
+    prepared = replace(
+        prepared, tasks=as_read.tasks, held_out=as_read.held_out, split=split, hidden_fields=record["hidden_fields"]
+    )
+    prepared = _check_tasks(prepared, config, bad_rows, resumed)
+    if config.generation.tell_language:
+        hint = partial(add_language_hint, languages=prepared.languages, system_prompt=config.generation.system_prompt)
+        prepared = prepared.with_each(hint)
+
+    # A resumed run whose tasks are exactly those that it began with has nothing to leave out.
+    checks_leaks = demo is None and not config.train_on_evaluation_data
+    if not (resumed and prepared.matches_stored_tasks(record["identity"])):
+        earlier = Earlier(initial, record) if initial else None
+        tasks = drop_unfit_tasks(prepared.tasks, prepared.held_out, config, checks_leaks, earlier)
+        prepared = replace(prepared, tasks=tasks, dropped=sorted(prepared.tasks.keys() - tasks.keys()))
+        prepared = prepared.with_each(
+            lambda task: task if initial and initial.has_prompt_of(task) else name_function(task)
+        )
+
+    if checks_leaks and not stored_split:
+        split["unused"] = sorted({*split["unused"], *find_unused(split, prepared.tasks)})
+    add_missing_groups(split, prepared.validation, prepared.held_out)
+    return prepared, as_read
+
+
+def _check_tasks(prepared: PreparedRun, config: RaftConfig, bad: BadRows, resumed: RunFolder | None) -> PreparedRun:
+    """Offer the tasks today's tools, and leave out those that cannot be verified."""
+    prepared = prepared.with_groups(partial(offer_tools, config))
+    require_tool_format(config, prepared.start.base_dir, prepared.every_task[0])
+    if resumed and not is_custom(config.verifier.type):
+        prepared = replace(prepared, unjudged=_find_unjudged(prepared.every_task, config, resumed))
+    return _drop_unverifiable(prepared, config, bad)
 
 
 def _sort_by_role(prepared: PreparedRun, as_read: Tasks, replay_rows: Sequence[SftRow]) -> dict[Role, list[Task]]:
@@ -309,14 +379,14 @@ def _sort_by_role(prepared: PreparedRun, as_read: Tasks, replay_rows: Sequence[S
     }
 
 
-def _find_unjudged(tasks: Sequence[Task], config: RaftConfig, resumed: Path) -> dict[str, str]:
+def _find_unjudged(tasks: Sequence[Task], config: RaftConfig, resumed: RunFolder) -> dict[str, str]:
     """Return id → reason for the tasks of a resumed run that its own judge accepted, and that a stricter one refuses.
 
     They stay in the run, whose split and cycles are made of their ids. Their verdicts are `unknown`.
     """
-    statistics = RunFolder.read(resumed).statistics
+    statistics = resumed.statistics
     has_new_judge = "judge" in find_changed_scoring(config, get_provenance(statistics))
-    accepted_before = StoredTasks(RunFolder.read(resumed)).ids if has_new_judge else statistics["run"]["unjudged"]
+    accepted_before = InitialTasks(resumed).ids if has_new_judge else statistics["run"]["unjudged"]
     suspects = [task for task in tasks if task.id in accepted_before]
     if not suspects:
         return {}
@@ -341,64 +411,3 @@ def _drop_unverifiable(prepared: PreparedRun, config: RaftConfig, bad: BadRows) 
     if untrusted:
         log.warning("left out because of verifier.drop_untrusted: %s", format_reasons(untrusted))
     return prepared.without_tasks(unreadable | left_out) if left_out or unreadable else prepared
-
-
-def _read_split(folder: Path | None) -> Split | None:
-    """Read the stored split: a resumed run keeps its own, and a control run uses the real run's."""
-    run = RunFolder.read(folder).statistics["run"] if folder else None
-    return run["split"] if run and run["identity"] else None
-
-
-def _drop_leaks(prepared: PreparedRun, stored_identity: Mapping[str, Any]) -> PreparedRun:
-    """Drop near-duplicates of held-out prompts. A run that began when boilerplate counted as a leak keeps that rule."""
-
-    def matches_stored(run: PreparedRun) -> bool:
-        non_benchmark = {id_: task for id_, task in run.tasks.items() if not task.origin.is_measured}
-        finished = replace(run, tasks=non_benchmark).with_each(name_function)
-        return run.matches_stored_tasks(stored_identity) or finished.matches_stored_tasks(stored_identity)
-
-    current_rule = replace(prepared, tasks=drop_leaks(prepared.tasks, prepared.held_out))
-    if "prompts_digest" not in stored_identity or matches_stored(current_rule):
-        return current_rule
-    former_rule = replace(prepared, tasks=drop_leaks(prepared.tasks, prepared.held_out, skips_boilerplate=False))
-    return former_rule if matches_stored(former_rule) else current_rule
-
-
-def drop_unusable_queries(
-    tasks: dict[str, Task], held_out: Mapping[str, Mapping[str, Task]], config: RaftConfig, resumed: Path | None
-) -> dict[str, Task]:
-    """Return the prompts without SQL tasks whose reference fails, or that any empty result would pass.
-
-    Such held-out tasks only get a warning, so that results stay comparable with published ones.
-
-    Args:
-        resumed: the folder of a resumed run. It keeps the tasks that it began with, because which tasks are usable
-            depends on the database copies of the release that started it.
-
-    Raises:
-        BadInput: no prompt is left.
-    """
-    all_tasks = (task for group in (tasks, *held_out.values()) for task in group.values())
-    has_sql_tasks = any(task.database for task in all_tasks)
-    if is_custom(config.verifier.type) or not has_sql_tasks:
-        return tasks
-
-    initial_ids: set[str] = set()
-    if resumed:
-        excerpts = RunFolder.read(resumed).find_rows(EXCERPTS_FILE).read()
-        initial_ids = {row["id"] for row in excerpts if not row["held_out"]}
-    copies = config.verifier.args.get("copies", True) and not initial_ids
-    verifier = SqlVerifier(copies=copies, memory_mb=config.limits.memory_mb, allow_weak=config.allow_weak)
-    if initial_ids:
-        dropped = verifier.find_unusable([task for id_, task in tasks.items() if id_ not in initial_ids])
-        return {id_: task for id_, task in tasks.items() if id_ not in dropped}
-
-    usable = verifier.drop_unusable([*tasks.values()], config.prompts)
-    for name, group in held_out.items():
-        if unusable := verifier.find_unusable([*group.values()]):
-            log.warning(
-                "in the held-out set %s, these tasks have unusable reference queries: %s",
-                name,
-                format_reasons(unusable),
-            )
-    return {task.id: task for task in usable}

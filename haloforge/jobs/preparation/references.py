@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import takewhile
@@ -29,6 +29,15 @@ log = logging.getLogger("haloforge")
 
 
 @dataclass(frozen=True)
+class TeacherAnswer:
+    id: str
+    """That of the task."""
+    text: str
+    tool_turns: tuple[Turn, ...]
+    """The calls and results that lead to it."""
+
+
+@dataclass(frozen=True)
 class ReferenceAnswers:
     """The references as answers. They are tokenised on demand, because a run may use few of them."""
 
@@ -40,6 +49,7 @@ class ReferenceAnswers:
     """The unfenced versions of the answers to which haloforge added a Markdown fence."""
     tool_turns: Mapping[str, tuple[Turn, ...]] = field(default_factory=dict)
     """The calls and results before the answers that end an episode."""
+    from_teacher: Sequence[TeacherAnswer] = ()
 
     @cached_property
     def without_fences(self) -> ReferenceAnswers:
@@ -85,8 +95,14 @@ class ReferenceAnswers:
         return RenderedReference(render_task(self._tokenizer, task, system_prompt), ids, tuple(mask))
 
 
-def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str, Task]) -> ReferenceAnswers | None:
-    """Collect the references for SFT, or return None if the run uses none. Raises BadInput if they are unusable."""
+def collect_references(
+    config: RaftConfig, start: StartPoint, tasks: Mapping[str, Task], stored_answers: Sequence[TeacherAnswer] = ()
+) -> ReferenceAnswers | None:
+    """Collect the references for SFT, or return None if the run uses none. Raises BadInput if they are unusable.
+
+    Args:
+        stored_answers: the teacher's answers, if the run has imported them before.
+    """
     raft = config.raft
     is_demo = str(config.prompts).startswith(paths.BUILTIN_PREFIX)
     is_lone_control = raft.selection == "uniform" and not raft.control_of
@@ -99,18 +115,20 @@ def collect_references(config: RaftConfig, start: StartPoint, tasks: Mapping[str
 
     # A teacher's answer takes precedence over the task's own reference.
     usable = {id_: add_solution(task) for id_, task in tasks.items() if _can_pass(task) and not task.images}
-    from_teacher = _read_teacher_answers(raft.teacher_answers, usable) if raft.teacher_answers else {}
+    from_teacher = {answer.id: answer for answer in stored_answers}
+    if raft.teacher_answers and not from_teacher:
+        from_teacher = _read_teacher_answers(raft.teacher_answers, usable)
     with_reference = {id_: task for id_, task in usable.items() if task.reference and id_ not in from_teacher}
     texts = {id_: _write_answer(task, has_fence=True) for id_, task in with_reference.items()}
     tool_turns = {id_: task.reference_turns for id_, task in with_reference.items()}
-    for id_, (text, turns) in from_teacher.items():
-        texts[id_] = text
-        tool_turns[id_] = turns
+    for id_, answer in from_teacher.items():
+        texts[id_] = answer.text
+        tool_turns[id_] = answer.tool_turns
     bare_texts = {id_: _write_answer(task, has_fence=False) for id_, task in with_reference.items()}
     if not texts and raft.references is True:
         log.warning("raft.references has no effect, because no training task has both tests and a reference")
 
-    references = ReferenceAnswers(texts, config, start.base_dir, bare_texts, tool_turns)
+    references = ReferenceAnswers(texts, config, start.base_dir, bare_texts, tool_turns, list(from_teacher.values()))
 
     # Fail early if the chat template cannot render reasoning or tool calls.
     reasoning_id = next((id_ for id_, text in texts.items() if shows_thought(text)), None)
@@ -148,8 +166,7 @@ def _write_answer(task: Task, has_fence: bool) -> str:
     return f"```{language}\n{code}\n```" if has_fence else code
 
 
-def _read_teacher_answers(name: str, tasks: Mapping[str, Task]) -> dict[str, tuple[str, tuple[Turn, ...]]]:
-    """Return each task's answer, with the calls and results that lead to it."""
+def _read_teacher_answers(name: str, tasks: Mapping[str, Task]) -> dict[str, TeacherAnswer]:
     answers = {}
     for place, row in read_source_rows(find_source(name, "raft.teacher_answers"), "raft.teacher_answers"):
         if not (row.get("id") and row.get("messages")):
@@ -159,7 +176,7 @@ def _read_teacher_answers(name: str, tasks: Mapping[str, Task]) -> dict[str, tup
             *earlier, answer = parse_turns(row["messages"], "messages")
             _, tool_turns = split_tool_turns(earlier)
             own_turns = tool_turns[len(tasks[id_].tool_use.turns) :]
-            answers[id_] = split_reference([*own_turns, answer])
+            answers[id_] = TeacherAnswer(id_, *split_reference([*own_turns, answer]))
     if not answers:
         raise BadInput(f"raft.teacher_answers is {name}, but none of its rows has the id of a training task")
     return answers

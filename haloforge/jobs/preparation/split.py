@@ -226,7 +226,7 @@ def separate_validation(
 
 
 def add_missing_groups(split: Split, validation: Mapping[str, Task], held_out: TaskSets) -> None:
-    """Group the held-out tasks of a run that an earlier release began."""
+    """Group the held-out tasks, if the stored split has no groups."""
     if not split["groups"]:
         split["groups"] = _number_groups({VALIDATION_SET: validation, **held_out})
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from pathlib import Path
 
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.blocks import ADAPTER_METHODS
@@ -16,6 +17,7 @@ from haloforge.model.foreign_adapters import require_usable_adapter
 from haloforge.model.metadata import read_adapter_config, read_adapter_shape, read_config, read_text_config
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.model.shape import read_model_shape
+from haloforge.run.folders.run import RunFolder
 from haloforge.trainer.loading import require_bitsandbytes
 
 log = logging.getLogger("haloforge")
@@ -30,6 +32,18 @@ def find_start(config: RaftConfig, demo: DemoFolder | None = None) -> StartPoint
         return demo.start
     base = config.model.name if config.sft_checkpoint and config.model.name else None
     return resolve_start_point(find_model(name), find_model(base) if base else None)
+
+
+def find_resumed_start(config: RaftConfig, demo: DemoFolder | None, run: RunFolder) -> StartPoint:
+    """Like `find_start`. If a relative name finds nothing from here, take the folders that the run has recorded."""
+    try:
+        return find_start(config, demo)
+    except BadInput:
+        record = run.statistics["run"]
+        folder = record.get("start", record["base"])
+        if not (folder and Path(folder).is_dir()):
+            raise
+        return resolve_start_point(folder)
 
 
 def use_trained_prompt_format(config: RaftConfig) -> RaftConfig:

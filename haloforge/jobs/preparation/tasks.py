@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -13,45 +13,34 @@ from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
-from haloforge.core.files import RowFile
 from haloforge.core.records import Task, ToolUse, Turn
 from haloforge.core.texts import read_text
 from haloforge.data.grouping import write_question
 from haloforge.data.history import TaskHistory
-from haloforge.data.overlap import find_leaks
 from haloforge.demo.builtin import find_builtin_demo, find_builtin_file
 from haloforge.demo.folder import DemoFolder
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
+from haloforge.jobs.preparation.initial_tasks import InitialTasks
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.split import add_test_set, draw_split, drop_seen_tasks, find_seen_tasks
-from haloforge.jobs.preparation.stored_tasks import StoredTasks
 from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.importers.sources.sources import find_source
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, read_prompts, refuse_evaluation_data
 from haloforge.judge.verifiers.registry import choose_unread
-from haloforge.run.folders.run import TEST_SET, VALIDATION_SET, RunFolder
+from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Split
-from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 
 log = logging.getLogger("haloforge")
 
 SCHEMAS_KEY = "tools_digest"
-"""In a stored identity if the model is shown functions. Without it, a resumed job shows none: earlier releases ignored
-the column `tools`, and their jobs keep their prompts."""
+"""In a stored identity if the model is shown functions."""
 
 
 def digest_schemas(tool_uses: Iterable[ToolUse]) -> dict[str, str]:
     """Return what the functions that the model is shown add to a job's identity."""
     distinct = sorted({tool_use.schemas for tool_use in tool_uses} - {()})
     return {SCHEMAS_KEY: hashlib.sha256(repr(distinct).encode()).hexdigest()[:16]} if distinct else {}
-
-
-def keep_stored_prompts(tasks: dict[str, Task], stored_identity: Mapping[str, Any]) -> dict[str, Task]:
-    """Return the tasks without their functions, if they belong to a stored job that has not shown any."""
-    if not stored_identity or SCHEMAS_KEY in stored_identity:
-        return tasks
-    return {id_: task.with_schemas(()) for id_, task in tasks.items()}
 
 
 def read_tasks(
@@ -106,20 +95,40 @@ class Tasks(NamedTuple):
     held_out: dict[str, dict[str, Task]]
 
 
-def read_all_tasks(config: RaftConfig, stored_identity: Mapping[str, Any], bad: BadRows | None = None) -> Tasks:
-    """Read the config's tasks and its named sets. `stored_identity` is empty unless a run is resumed."""
-    assert config.prompts is not None
-    names = [config.start_point, config.prompts, *_name_held_out_files(config).values()]
-    demo = find_builtin_demo(names, stored_identity.get("start_digest"))
-    bad = bad or make_bad_rows(config)
-    tasks = read_tasks_for(config, config.prompts, demo=demo, bad=bad)
-    named_sets = _read_named_sets(config, demo, bad)
-    if not stored_identity:
-        return Tasks(demo, tasks, named_sets)
+def find_demo(config: RaftConfig, stored_identity: Mapping[str, Any]) -> DemoFolder | None:
+    """Return the demo's data, if the config names it. `stored_identity` is empty unless a run is resumed."""
+    names = [config.start_point, config.prompts, *name_held_out_files(config).values()]
+    return find_builtin_demo(names, stored_identity.get("start_digest"))
 
-    stored = StoredTasks(RunFolder.read(paths.resolve_output(config.output_dir)))
-    named_sets = {name: stored.restore_ids(members, is_held_out=True) for name, members in named_sets.items()}
-    return Tasks(demo, stored.restore_ids(tasks), named_sets)
+
+def read_all_tasks(
+    config: RaftConfig, stored_identity: Mapping[str, Any], bad: BadRows | None = None, hidden: Collection[str] = ()
+) -> Tasks:
+    """Import the config's tasks and its named sets.
+
+    Args:
+        hidden: the fields of a row that the prompts do not show (`RunRecord.hidden_fields`).
+    """
+    assert config.prompts is not None
+    demo = find_demo(config, stored_identity)
+    bad = bad or make_bad_rows(config)
+
+    def read(name: str, what: str) -> dict[str, Task]:
+        tasks = read_tasks_for(config, name, what, demo, bad)
+        return {id_: task.with_schemas(()) for id_, task in tasks.items()} if "tools" in hidden else tasks
+
+    tasks = read(config.prompts, "prompts")
+    named_sets = {
+        name: read(file, f"evaluation prompts {name!r}") for name, file in name_held_out_files(config).items()
+    }
+    _check_distinct(named_sets)
+    return Tasks(demo, tasks, named_sets)
+
+
+def restore_ids(imported: Tasks, initial: InitialTasks) -> Tasks:
+    """Give the tasks that a resumed run has imported again the ids that they had."""
+    named_sets = {name: initial.restore_ids(members, is_held_out=True) for name, members in imported.held_out.items()}
+    return Tasks(imported.demo, initial.restore_ids(imported.tasks), named_sets)
 
 
 def make_bad_rows(config: RaftConfig) -> BadRows:
@@ -127,19 +136,10 @@ def make_bad_rows(config: RaftConfig) -> BadRows:
     return BadRows(config.verifier.skip_bad, "--skip-bad (verifier.skip_bad: true) leaves such rows out")
 
 
-def _name_held_out_files(config: RaftConfig) -> Mapping[str, str]:
+def name_held_out_files(config: RaftConfig) -> Mapping[str, str]:
     """Return the files of `evaluation.prompts` by the names of their sets."""
     files = config.evaluation.prompts
     return {TEST_SET: files} if isinstance(files, str) else files or {}
-
-
-def _read_named_sets(config: RaftConfig, demo: DemoFolder | None, bad: BadRows) -> dict[str, dict[str, Task]]:
-    sets = {
-        name: read_tasks_for(config, path, f"evaluation prompts {name!r}", demo, bad)
-        for name, path in _name_held_out_files(config).items()
-    }
-    _check_distinct(sets)
-    return sets
 
 
 def _check_distinct(sets: Mapping[str, Mapping[str, Task]]) -> None:
@@ -156,7 +156,6 @@ def _check_distinct(sets: Mapping[str, Mapping[str, Task]]) -> None:
 
 def choose_tasks(
     config: RaftConfig,
-    stored_identity: Mapping[str, Any],
     all_tasks: Tasks,
     split: Split | None = None,
     history: TaskHistory | None = None,
@@ -185,11 +184,9 @@ def choose_tasks(
         split["seen"] = seen
     held_out = add_test_set(split, tasks, named_sets)
     if split["validation_set"] not in (None, *held_out) and VALIDATION_SET in held_out:
-        split["validation_set"] = VALIDATION_SET  # an earlier release stored the validation set under another name
+        split["validation_set"] = VALIDATION_SET  # the set that selects has got this name since the run began
 
     trained = _without(tasks, held_out)
-    if stored_identity and not (split["validation"] or split["unused"]):  # earlier releases drew no such tasks
-        trained = _keep_initial_conversations(trained, held_out, paths.resolve_output(config.output_dir))
     if len(trained) < len(tasks):
         log.info("%d of %d prompts are held out and not trained on", len(tasks) - len(trained), len(tasks))
     tasks = trained
@@ -206,27 +203,6 @@ def choose_tasks(
 def _without(tasks: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task]]) -> dict[str, Task]:
     held_out_keys = {(task.text, write_question(task)) for members in held_out.values() for task in members.values()}
     return {id_: task for id_, task in tasks.items() if (task.text, write_question(task)) not in held_out_keys}
-
-
-def _keep_initial_conversations(
-    tasks: dict[str, Task], held_out: Mapping[str, Mapping[str, Task]], run: Path
-) -> dict[str, Task]:
-    """Return the prompts that a run began with, if an earlier release left out the others for their last message.
-
-    Any other difference is kept, so that the run still notices a changed file.
-    """
-    held_out_tasks = [task for members in held_out.values() for task in members.values()]
-    if all(write_question(task) == task.subject for task in (*tasks.values(), *held_out_tasks)):
-        return tasks
-
-    initial_ids = {row["id"] for row in RowFile(run / EXCERPTS_FILE).read() if not row["held_out"]}
-    ids = list(tasks)
-    last_messages = [task.subject for task in tasks.values()]
-    leaks = find_leaks(last_messages, [(task.id, task.subject) for task in held_out_tasks], one_author=True)
-    leaked_ids = {ids[leak.text_index] for leak in leaks}
-    if initial_ids and tasks.keys() - initial_ids <= leaked_ids:
-        return {id_: task for id_, task in tasks.items() if id_ in initial_ids}
-    return tasks
 
 
 def read_few_shot(path: Path) -> tuple[Turn, ...]:

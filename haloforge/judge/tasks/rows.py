@@ -6,12 +6,12 @@ apart, under `metadata`. Reading it guesses nothing and opens no file. A field t
 
 from __future__ import annotations
 
+import json
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.long_numbers import to_json
 from haloforge.core.records import Checker, ImageFile, Origin, Task, ToolCall, ToolUse, Turn
 from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.importers.sources.files import Row
@@ -122,5 +122,5 @@ def _read_turns(row: Row, name: str) -> tuple[Turn, ...]:
 
 def _read_call(call: dict[str, Any]) -> ToolCall:
     function = take(call, "function", dict)
-    arguments = to_json(take(function, "arguments", dict), ensure_ascii=False)
+    arguments = json.dumps(take(function, "arguments", dict), ensure_ascii=False)
     return ToolCall(take(function, "name", str), arguments, take(call, "id", str, ""))

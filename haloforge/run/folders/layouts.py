@@ -86,6 +86,7 @@ RAFT = Layout(
         EARLIER_REWARDS_FOLDER,
         "forecast.json",
         "progress.json",
+        "stored_tasks.jsonl",
         "task_excerpts.jsonl",
         "random",  # the adapter with which the weight sync is checked
         ".removed",

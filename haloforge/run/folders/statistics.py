@@ -311,6 +311,8 @@ class RunRecord(TypedDict):
     """The tasks that cannot be verified: the reason by id."""
     unjudged: dict[str, str]
     """The tasks that the run began with, and that a stricter judge refuses: the reason by id."""
+    dropped: list[str]
+    """The ids of the other tasks that it does not use, such as near-duplicates of held-out ones."""
     hidden_fields: list[str]
     """The fields of a row that its prompts do not show, although a new run's do."""
     has_wide_leak_rule: NotRequired[bool]
@@ -386,6 +388,7 @@ def make_statistics() -> Statistics:
         "split": make_split(),
         "left_out": {},
         "unjudged": {},
+        "dropped": [],
         "hidden_fields": [],
         "evaluated": {},
         "trainers_form": True,

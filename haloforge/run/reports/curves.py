@@ -84,6 +84,8 @@ class Curves(ProgressListener):
 
     def cycle(self, entry: Mapping[str, Any]) -> None:
         self._run.add(entry["cycle"], select_cycle_scalars(entry))
+        if "entropy" in entry and entry.get("optimizer_steps"):  # the entropy after the last step ends the curve
+            self._add(entry["cycle"], entry["optimizer_steps"], {"entropy": entry["entropy"]})
 
     def close(self, how: str) -> None:
         self._rows.close()

@@ -97,7 +97,7 @@ def test_fresh_moves_the_earlier_run_aside_with_all_its_files(tmp_path):
     assert (aside / "raft_statistics.json").exists()
     assert not folder.path.exists()
     folder.open()
-    assert folder.statistics["run"] == {}, "the new run is still the earlier one"
+    assert folder.statistics["run"]["identity"] == {}, "the new run is still the earlier one"
 
 
 def test_final_model_can_be_pointed_elsewhere_again(tmp_path):

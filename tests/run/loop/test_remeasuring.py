@@ -31,7 +31,7 @@ class Edited(FakeVerifier):
 
 def play_with(run, reward, tool="first"):
     current = Provenance(reward={"code": reward}, tools={"code": tool})
-    stored = get_provenance(run.folder.statistics) if "provenance" in run.folder.statistics["run"] else current
+    stored = get_provenance(run.folder.statistics) if run.folder.statistics["run"]["provenance"] else current
     with keep_provenance(run.folder, current, stored.find_changes(current)):
         return play(run)
 

@@ -30,6 +30,8 @@ def begin_run(path, typed, stores_schedule=True):
     config = schema.load(RaftConfig, None, typed)
     if stores_schedule:
         choose_curriculum(TrainingTasks({}, config, folder), None, None).store_schedule()
+    else:
+        folder.statistics["schema"] = 1
     folder.statistics["run"]["identity"] = select_identity(config)
     folder.save()
 

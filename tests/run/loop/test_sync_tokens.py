@@ -37,6 +37,7 @@ def test_noise_from_few_tokens_gets_a_margin(run):
 
 def test_a_run_whose_noise_was_measured_on_whole_samples_goes_on_with_those(run):
     del run.folder.statistics["run"]["noise_context"]
+    run.folder.statistics["schema"] = 1
     run.folder.save()
     run.folder.load()
     assert [len(one.token_ids) for one in select_sampled_tokens(run.folder, 1, 40)] == [152, 152]

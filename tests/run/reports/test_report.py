@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from rich.cells import cell_len
 
 from haloforge.progress.terminal import show
 from haloforge.progress.time_sheet import PARTS
+from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.report import format_details
 from haloforge.run.reports.tables import build_time_table, markdown
 
@@ -26,7 +29,7 @@ def make_statistics(sets):
         }
         for cycle in (1, 2)
     ]
-    run = {"seconds": dict.fromkeys(PARTS, 123456.7) | {"wall_clock": 1234567.0}}
+    run = RunFolder(Path()).statistics["run"] | {"seconds": dict.fromkeys(PARTS, 123456.7) | {"wall_clock": 1234567.0}}
     return {"cycles": cycles, "run": run, "best_cycle": 2, "checkpoints": [], "rollbacks": []}
 
 

@@ -13,7 +13,8 @@ from haloforge import build_sql_prompt
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.data.files import extract_question, read_all_rows, write_rows
-from haloforge.jobs.preparation.raft import drop_unusable_queries, prepare_run
+from haloforge.jobs.preparation.raft import prepare_run
+from haloforge.jobs.preparation.unfit_tasks import drop_unusable_queries
 from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.kinds.sql import databases
 from haloforge.judge.tasks.prompts import parse_prompt, read_prompts, write_prompts
@@ -21,7 +22,6 @@ from haloforge.judge.tasks.typed import read_tests
 from haloforge.judge.verifiers import check_ready, get_verifier
 from haloforge.judge.verifiers.cache_keys import serialise_deciding_fields
 from haloforge.rewards import load_rows
-from haloforge.run.folders.task_excerpts import write_excerpts
 from tests.support.cli import app
 from tests.support.shop import SHOP_SCRIPT, make_task, write_database
 from tests.support.tiny_models import build_model
@@ -267,6 +267,5 @@ def test_no_prompt_shows_a_password_among_the_values(shop):
 def test_a_resumed_run_keeps_the_tasks_that_its_releases_copies_let_through(shop, begun_with):
     conditions = {"fine": "age = 61", "on copies": "age = 61 AND name != 'Flo'", "never": "age = 99"}
     tasks = {id_: make_task(shop, f"SELECT name FROM customers WHERE {one}", id=id_) for id_, one in conditions.items()}
-    assert [*drop_unusable_queries(tasks, {}, RaftConfig(), None)] == ["fine", "on copies"]
-    write_excerpts(shop.parent, {id_: tasks[id_] for id_ in begun_with}, {})
-    assert [*drop_unusable_queries(tasks, {}, RaftConfig(), shop.parent)] == begun_with
+    assert [*drop_unusable_queries(tasks, {}, RaftConfig(), set())] == ["fine", "on copies"]
+    assert [*drop_unusable_queries(tasks, {}, RaftConfig(), set(begun_with))] == begun_with

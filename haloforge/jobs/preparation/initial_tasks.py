@@ -1,4 +1,4 @@
-"""Matches a resumed run's tasks with those that it began with, of which its folder has excerpts.
+"""Matches the tasks that a resumed run has imported again with those that it began with, known by their excerpts.
 
 A run can go on if its tasks were edited, or if haloforge words their prompts differently. It cannot go on with added or
 removed tasks, because its split and its cycles are made of their ids.
@@ -19,7 +19,7 @@ from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 _GENERATED_ID = re.compile(r"[0-9a-f]{16}")
 
 
-class StoredTasks:
+class InitialTasks:
     def __init__(self, run: RunFolder) -> None:
         self._training: dict[str, str] = {}
         """Id → prompt."""
@@ -57,6 +57,9 @@ class StoredTasks:
             return False
         # Two unrelated files can have the same ids, such as their rows' numbers.
         return len(reworded_training) + len(reworded_held_out) <= (len(training) + len(held_out)) / 2
+
+    def has_prompt_of(self, task: Task) -> bool:
+        return task.text in (self._training.get(task.id), self._held_out.get(task.id))
 
     def have_prompts_of(self, tasks: Iterable[Task]) -> bool:
         """Whether each stored task is still worded as it was."""

@@ -1,0 +1,89 @@
+"""Leaves out the imported tasks that a run must not train on: evaluation data, and SQL tasks that test nothing."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from haloforge.config import RaftConfig
+from haloforge.core.records import Task
+from haloforge.jobs.preparation.initial_tasks import InitialTasks
+from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks, find_distant_relatives
+from haloforge.judge.kinds.sql.verifier import SqlVerifier
+from haloforge.judge.tasks.prompts import name_function
+from haloforge.judge.verifiers.base import format_reasons
+from haloforge.judge.verifiers.custom import is_custom
+from haloforge.run.folders.statistics import RunRecord
+
+log = logging.getLogger("haloforge")
+
+TaskSets = Mapping[str, Mapping[str, Task]]
+
+
+class Earlier(NamedTuple):
+    """What a resumed run has decided about its tasks."""
+
+    tasks: InitialTasks
+    record: RunRecord
+
+
+def drop_unfit_tasks(
+    tasks: dict[str, Task], held_out: TaskSets, config: RaftConfig, checks_leaks: bool, earlier: Earlier | None = None
+) -> dict[str, Task]:
+    """Return the tasks that the run may use. Raises BadInput if none is left.
+
+    A resumed run keeps its decisions, so that a better rule in haloforge does not add or remove its tasks.
+    """
+    initial_ids = earlier.tasks.ids if earlier else set()
+    fit = drop_unusable_queries(tasks, held_out, config, initial_ids)
+    if checks_leaks:
+        fit = drop_benchmark_tasks(drop_leaks(fit, held_out), str(config.prompts))
+    if not earlier:
+        return fit
+
+    dropped = set(earlier.record["dropped"])
+    if earlier.record.get("has_wide_leak_rule"):
+        dropped |= find_distant_relatives(tasks, held_out) - initial_ids
+
+    # Only a reworded prompt can make a leak of a task that the run has used.
+    every_task = [task for members in (tasks, *held_out.values()) for task in members.values()]
+    is_reworded = not earlier.tasks.have_prompts_of([*every_task, *map(name_function, every_task)])
+    kept = fit.keys() if is_reworded else fit.keys() | initial_ids
+    return {id_: task for id_, task in tasks.items() if id_ in kept and id_ not in dropped}
+
+
+def drop_unusable_queries(
+    tasks: dict[str, Task], held_out: TaskSets, config: RaftConfig, initial_ids: set[str]
+) -> dict[str, Task]:
+    """Return the prompts without SQL tasks whose reference fails, or that any empty result would pass.
+
+    Such held-out tasks only get a warning, so that results stay comparable with published ones.
+
+    Args:
+        initial_ids: the tasks that a resumed run began with, which it keeps.
+
+    Raises:
+        BadInput: no prompt is left.
+    """
+    all_tasks = (task for group in (tasks, *held_out.values()) for task in group.values())
+    has_sql_tasks = any(task.database for task in all_tasks)
+    if is_custom(config.verifier.type) or not has_sql_tasks:
+        return tasks
+
+    # A resumed run may have left out a task that only the changed copies of its database make usable.
+    copies = config.verifier.args.get("copies", True) and not initial_ids
+    verifier = SqlVerifier(copies=copies, memory_mb=config.limits.memory_mb, allow_weak=config.allow_weak)
+    if initial_ids:
+        dropped = verifier.find_unusable([task for id_, task in tasks.items() if id_ not in initial_ids])
+        return {id_: task for id_, task in tasks.items() if id_ not in dropped}
+
+    usable = verifier.drop_unusable([*tasks.values()], config.prompts)
+    for name, group in held_out.items():
+        if unusable := verifier.find_unusable([*group.values()]):
+            log.warning(
+                "in the held-out set %s, these tasks have unusable reference queries: %s",
+                name,
+                format_reasons(unusable),
+            )
+    return {task.id: task for task in usable}

@@ -76,6 +76,7 @@ nav:
       - reference/languages.md
       - reference/models.md
       - reference/outputs.md
+      - reference/formats.md
       - reference/sandbox.md
       - reference/strix-halo.md
       - reference/migration.md

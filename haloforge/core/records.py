@@ -133,14 +133,14 @@ class ToolCall:
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """One message of a conversation. Its repr has only role and text, because stored digests of SFT data hash that."""
+    """One message of a conversation."""
 
     role: str
     """system | user | assistant | tool"""
     text: str
-    calls: tuple[ToolCall, ...] = field(default=(), repr=False)
-    tool_name: str = field(default="", repr=False)
-    call_id: str = field(default="", repr=False)
+    calls: tuple[ToolCall, ...] = ()
+    tool_name: str = ""
+    call_id: str = ""
     """The tool and the call whose result this is, for the role `tool`."""
 
     @property

@@ -37,7 +37,7 @@ from haloforge.progress.stages import Stage
 from haloforge.progress.start_limit import CHECKING, LOADING, limit_start
 from haloforge.progress.terminal import show
 from haloforge.run.folders.output import METRICS_KEYS, list_named_paths
-from haloforge.run.folders.sft import LOG_FILE, SftFolder
+from haloforge.run.folders.sft import LOG_FILE, Beginning, SftFolder
 from haloforge.run.reports.model_card import make_portable, mark_as_cut_short
 from haloforge.run.reports.report import describe_start
 from haloforge.run.reports.tracking import start_trackers
@@ -113,9 +113,8 @@ def _check_inputs(
     if not fresh:
         folder.load()
 
-    stored = folder.statistics["run"]
     with suggest_going_on(resolved, folder, deadline):
-        prepared = prepare_sft(config, stored.get("identity"), stored.get("split"))
+        prepared = prepare_sft(config, folder)
     config = prepared.config
     if fresh:
         folder.require_inputs_stay([*list_named_paths(config), *prepared.start.folders])
@@ -228,21 +227,22 @@ async def _train_on_ray(
             "data.validation_split %g of %s is less than one prompt: there is no eval_loss and no early stopping, and "
             "the last weights are the final model",
             config.data.validation_split,
-            "these prompts" if prepared.split is None else "the prompts that are new to the model",
+            "the prompts that are new to the model" if prepared.history else "these prompts",
         )
     for notice in (*report.notices, *report.update.notices):
         log.info("%s", notice)
 
 
 def _begin(folder: SftFolder, config: SftConfig, prepared: PreparedSft, set_keys: list[str]) -> None:
-    run: dict[str, Any] = {"set_keys": set_keys}
+    run: dict[str, Any] = {"identity": prepared.identity(config), "set_keys": set_keys, "split": prepared.split}
     run |= name_trained_start(prepared.start, prepared.history)
-    if prepared.split is not None:
-        run["split"] = prepared.split
 
     has_history = "identity" in folder.statistics["run"] and (folder.path / HISTORY_FILE).exists()
     history = None if has_history else prepared.extend_history()
-    folder.begin(prepared.identity(config), config.model_dump(mode="json"), collect_versions(), history, **run)
+    settings = config.model_dump(mode="json")
+    folder.begin(
+        Beginning(run, settings, collect_versions(), history, prepared.data.format_lines(), prepared.data.source)
+    )
 
 
 def place_training(cluster: Cluster, config: SftConfig) -> TrainingPlacement:

@@ -2,18 +2,19 @@
 
 Other code writes today's format, with `Format.stamp`, and reads only today's, through `Format.upgrade`, `read` or
 `migrate`. To change a format, write a step in that format's module and append it to the format's row below: the number
-rises by itself. Then add a small real sample of the format that you leave to tests/migrations/samples/.
+rises by itself. Then raise it in docs/reference/formats.md, and add a small real sample of the format that you leave to
+tests/migrations/samples/.
 
 A step works on JSON and files, never on the classes of other packages, so it never has to change again.
 """
 
 from __future__ import annotations
 
-from haloforge.migrations import mining, models, runs, verdicts
+from haloforge.migrations import mining, models, runs, sft, verdicts
 from haloforge.migrations.format import Format
 
 RUN = Format("a run folder", (runs.to_2,))
-SFT = Format("an SFT folder")
+SFT = Format("an SFT folder", (sft.to_2,))
 MODEL = Format("a trained model", (models.to_2,))
 HISTORY = Format("a task history")
 VERDICTS = Format("an output of verify", (verdicts.to_2,))

@@ -6,6 +6,7 @@ tests/end_to_end/test_onward.py trains.
 
 from __future__ import annotations
 
+import hashlib
 import json
 import random
 import shlex
@@ -273,6 +274,14 @@ def forget_history(*outputs):
         for file in list(Path(output).rglob(HISTORY_FILE)):
             file.unlink()
 
+        # Such an SFT also has the digest of its time.
+        if (file := Path(output, "sft_statistics.json")).exists():
+            rows = map(json.loads, Path(output, "sft_rows.jsonl").read_text().splitlines())
+            pairs = repr([(row["prompt"], row["completion"]) for row in rows])
+            statistics = json.loads(file.read_text())
+            statistics["run"]["identity"]["data_digest"] = hashlib.sha256(pairs.encode()).hexdigest()[:16]
+            file.write_text(json.dumps(statistics | {"schema": 1}))
+
 
 def test_the_history_of_an_earlier_release_is_reconstructed_through_its_whole_chain():
     write_rows(range(100))
@@ -309,8 +318,8 @@ def test_a_benchmark_knows_the_rows_of_an_sft_from_another_folder_and_after_more
     trained, _ = run_sft("first")
     write_rows(range(120))
     model = Path("first/final_model").absolute()
-    for file in () if has_history else list(Path("first").rglob(HISTORY_FILE)):
-        file.unlink()
+    if not has_history:
+        forget_history("first")
 
     monkeypatch.chdir("first/final_model")
     assert list_trained(model, range(120)) == trained

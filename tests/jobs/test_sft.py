@@ -25,6 +25,7 @@ import yaml
 from haloforge import config as schema
 from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput, ProcessLost, RunStopped
+from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.migrations.models import fingerprint_by_sizes
 from haloforge.run.folders.output import OutputFolder
 from haloforge.trainer import checkpoints
@@ -246,6 +247,7 @@ def test_a_training_leaves_what_is_promised(place, trainer, capsys):
     assert {path.name for path in out.iterdir()} == {
         *("final_model", "checkpoint-2", "checkpoint-4", "checkpoint-6", "metrics.jsonl", "logs", ".lock"),
         *("resolved_config.yaml", "versions.json", "sft_statistics.json", "sft.log", "task_history.json"),
+        "sft_rows.jsonl",
     }
     rows = metrics(out)
     assert all(set(row) == {"step", "epoch", "train_loss", "eval_loss", "learning_rate"} for row in rows)
@@ -356,7 +358,7 @@ def test_a_deadlines_model_is_marked_and_stays_until_the_training_has_gone_on_to
     stored = json.loads(statistics.read_text())
     assert (stored["finished"], stored.pop("cut_short")) == (False, True)
     if is_of_earlier_release:
-        earlier = {"finished": True, "notices": ["the time was up after 2 of 6 optimizer steps"]}
+        earlier = {"schema": 1, "finished": True, "notices": ["the time was up after 2 of 6 optimizer steps"]}
         statistics.write_text(json.dumps(stored | earlier))
 
     trainer.deadline_at = None
@@ -386,6 +388,35 @@ def test_other_settings_are_refused_with_the_difference_and_fresh_moves_the_fold
     assert sft(*GOOD, "--fresh", "--epochs", "5") == 0
     assert len(list(place.glob("out.before-*/checkpoint-2"))) == 1
     assert trainer.calls[-1].resume is None
+
+
+def test_a_training_resumes_with_its_stored_rows_whatever_the_importers_make_of_its_file(place, trainer, monkeypatch):
+    trainer.break_after = 2
+    assert sft(*GOOD) == 3
+    first = trainer.calls[-1].job
+    monkeypatch.setattr("haloforge.jobs.preparation.sft_rows.read_sft_rows", lambda *_: [SftRow("other", "rows")])
+
+    trainer.break_after = 4
+    assert sft(*GOOD) == 3
+    (place / "data.jsonl").unlink()
+    (place / "out").rename(place / "moved")
+    trainer.break_after = None
+    assert sft("--output", "moved", "--data", "dtaa.jsonl") == 2
+    assert sft("--output", "moved") == 0
+
+    assert [(call.job.rows, call.job.eval_rows) for call in trainer.calls] == [(first.rows, first.eval_rows)] * 3
+
+
+@pytest.mark.parametrize("changed", ["data.jsonl", "out/sft_rows.jsonl"])
+def test_the_same_rows_are_imported_again_if_either_file_has_other_bytes(place, trainer, changed):
+    trainer.break_after = 2
+    assert sft(*GOOD) == 3
+    stored = (place / "out/sft_rows.jsonl").read_text()
+    (place / changed).write_text((place / changed).read_text().replace(": ", ":"))
+
+    trainer.break_after = None
+    assert sft(*GOOD) == 0
+    assert (place / "out/sft_rows.jsonl").read_text() == stored
 
 
 def test_a_training_of_an_earlier_release_resumes_and_from_then_on_knows_its_weights(place, trainer, capsys):

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import errno
 import json
+import re
 
 import pytest
 
+from haloforge import migrations
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.migrations.format import Format
 from tests.support.migrations import Killed, fail_at_write, read_tree
+from tests.support.paths import ROOT
 
 
 def rename_scores(record, files):
@@ -101,3 +104,9 @@ def test_a_newer_format_is_refused_by_name(tmp_path):
 def test_a_record_with_no_proper_number_is_damaged(tmp_path, number):
     with pytest.raises(BadInput, match="damaged"):
         NOTES.upgrade({"schema": number}, tmp_path / "record.json")
+
+
+def test_the_docs_list_every_format_with_its_number():
+    listed = re.findall(r"^\| (.+?) \| .+ \| (\d+) \|$", (ROOT / "docs/reference/formats.md").read_text(), re.M)
+    formats = [value for value in vars(migrations).values() if isinstance(value, Format)]
+    assert {name: int(number) for name, number in listed} == {each.name: each.number for each in formats}

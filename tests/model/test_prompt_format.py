@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+from pathlib import Path
 
 import pytest
 
@@ -21,6 +22,7 @@ from haloforge.model.metadata import MODEL_RECORD_FILE
 from haloforge.model.prompt_format import inherit_prompt_format, record_prompt_format
 from haloforge.model.rendering import load_tokenizer, render_prompt
 from haloforge.run.folders.output import OutputFolder
+from haloforge.run.folders.sft import SftFolder
 from haloforge.run.reports.model_card import make_portable
 from tests.support.tiny_models import build_adapter, build_model
 
@@ -67,7 +69,10 @@ def ask_in_raft(start, stored_identity=None, **settings):
 
 def ask_in_sft(model, is_resumed=False):
     config = SftConfig.model_validate({"model": {"name": str(model)}, "data": {"train_file": "rows.jsonl"}})
-    return prepare_sft(config, {"start_digest": ""} if is_resumed else None).first_prompt.text
+    folder = SftFolder(Path(config.output_dir))
+    if is_resumed:
+        folder.statistics["run"]["identity"] = {"start_digest": ""}
+    return prepare_sft(config, folder).first_prompt.text
 
 
 def ask_in_benchmark(model, output, monkeypatch):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
@@ -19,21 +19,20 @@ from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.jobs.preparation.commits import pin_data_sets
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.replay import mix_in_replay
-from haloforge.jobs.preparation.sft_split import RowSplit, digest_rows, draw_row_split
+from haloforge.jobs.preparation.sft_rows import JobRows, identify_rows, import_rows, read_stored_rows
+from haloforge.jobs.preparation.sft_split import RowSplit, draw_plain_split, draw_row_split
 from haloforge.jobs.preparation.start import require_method, warn_of_limits
-from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, digest_schemas
-from haloforge.judge.importers.conversations import read_sft_rows
-from haloforge.judge.importers.sources.sources import find_source
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_context_length
 from haloforge.model.project_form import decide_form
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.model.rendering import load_tokenizer, render_example, warn_of_unshown_schemas, warn_of_unused_variables
+from haloforge.run.folders.sft import SftFolder
 from haloforge.run.reports.tracking import require_trackers
 from haloforge.trainer.plan import plan_steps
 from haloforge.trainer.settings import build_sft_update
-from haloforge.trainer.sft import measure_rows, split_rows
+from haloforge.trainer.sft import measure_rows
 from haloforge.trainer.targets import check_lora_settings
 
 log = logging.getLogger("haloforge")
@@ -49,22 +48,22 @@ class PreparedSft:
     config: SftConfig
     """The settings, with the prompt format and `generation.project_form` resolved."""
     start: StartPoint
-    rows: Sequence[SftRow]
+    data: JobRows
+    split: RowSplit
     first_prompt: RenderedPrompt | None = None
     """The first question, as the model gets it."""
     history: TaskHistory = field(default_factory=TaskHistory)
     """That of the starting model."""
-    split: RowSplit | None = None
-    """None if the starting model has no history. The split then follows from the rows and the seed."""
     longest_row: int = 0
     """The tokens of the longest row that is trained on, for the memory estimate."""
+
+    @property
+    def rows(self) -> Sequence[SftRow]:
+        return self.data.rows
 
     @cached_property
     def parts(self) -> tuple[list[SftRow], list[SftRow]]:
         """The rows to train on, and those to validate with."""
-        if self.split is None:
-            return split_rows(self.rows, self.config.data.validation_split, self.config.seed)
-
         not_trained = {*self.split["validation"], *self.split["unused"]}
         training = [row for position, row in enumerate(self.rows) if position not in not_trained]
         return training, [self.rows[position] for position in self.split["validation"]]
@@ -82,19 +81,16 @@ class PreparedSft:
 
     def identity(self, config: SftConfig) -> dict[str, Any]:
         """What must stay the same if this training is resumed."""
-        data = digest_rows(self.rows)
-        identity = {**schema.select_sft_identity(config), "start_digest": self.start.digest, "data_digest": data}
-        return identity | digest_schemas(row.tool_use for row in self.rows)
+        digests = {"start_digest": self.start.digest, "data_digest": self.data.identity}
+        return schema.select_sft_identity(config) | digests
 
 
-def prepare_sft(
-    config: SftConfig, stored_identity: Mapping[str, Any] | None = None, stored_split: RowSplit | None = None
-) -> PreparedSft:
+def prepare_sft(config: SftConfig, folder: SftFolder | None = None) -> PreparedSft:
     """Read and check the inputs. Raises BadInput or MissingTool.
 
     Args:
-        stored_identity: that of a resumed training. Its config has the prompt format already, so none is inherited.
-        stored_split: that of a resumed training, if it has one.
+        folder: the output folder, loaded. If it has a training, that is resumed: its config has the prompt format
+            already, so none is inherited.
     """
     require_packages("ray", "torch", "transformers", "peft", "trl", "tensorboard")
     require_trackers(config)
@@ -105,29 +101,36 @@ def prepare_sft(
             f"{config.training.epochs}, method {config.method}"
         )
 
-    config = pin_data_sets(config, bool(stored_identity))
-    file = find_source(str(config.data.train_file), "training data")
-    rows = read_sft_rows(file, config.data.train_on, config.train_on_evaluation_data)
+    run = folder.statistics["run"] if folder else {}
+    is_resumed = "identity" in run
+    config = pin_data_sets(config, is_resumed)
+    data = read_stored_rows(config, folder) if folder else None
+    rows = data.rows if data else import_rows(config, run)
+
     start = find_sft_start(config.model.name or DEFAULT_MODEL)
     require_method(config, start)
     warn_of_limits(config, start)
     check_lora_settings(config, start)
 
-    if not stored_identity:
+    if not is_resumed:
         config = inherit_prompt_format(config, start)
     config = decide_form(config, start, any(row.form.prefill for row in rows))
-    rows = [row.convert(config.generation.project_form) for row in mix_in_replay(rows, config)]
-    if stored_identity and SCHEMAS_KEY not in stored_identity:
-        rows = [row.with_schemas(()) for row in rows]
+    if data is None:
+        rows = [row.convert(config.generation.project_form) for row in mix_in_replay(rows, config)]
+        data = identify_rows(rows, config, run)
+    rows = data.rows
 
     tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
     longest_row = check_row_lengths(tokenizer, rows, config, start)
     first_prompt = render_first_question(tokenizer, rows, config)
 
-    history = read_history(start, paths.resolve_output(config.output_dir) if stored_identity else None)
-    split = draw_row_split(config, rows, history) if history and not stored_identity else stored_split
-    prepared = PreparedSft(config, start.with_permanent_folders(), rows, first_prompt, history, split, longest_row)
-    if stored_identity:
+    history = read_history(start, paths.resolve_output(config.output_dir) if is_resumed else None)
+    if history and not is_resumed:
+        split = draw_row_split(config, rows, history)
+    else:
+        split = run.get("split") or draw_plain_split(config, rows)
+    prepared = PreparedSft(config, start.with_permanent_folders(), data, split, first_prompt, history, longest_row)
+    if is_resumed:
         return prepared
 
     train_rows, _ = prepared.parts

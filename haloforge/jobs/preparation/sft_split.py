@@ -1,8 +1,7 @@
-"""Splits the rows of an SFT whose starting model has a task history, and digests the rows for its identity."""
+"""Splits the rows of an SFT into those to train on and those to validate with."""
 
 from __future__ import annotations
 
-import hashlib
 import logging
 from collections.abc import Sequence
 from math import floor
@@ -13,13 +12,10 @@ from haloforge.core.errors import BadInput
 from haloforge.data.history import TaskHistory, convert_row
 from haloforge.data.lineage import inherit_roles
 from haloforge.jobs.preparation.split import count_new_held_out
-from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.tasks.sft_rows import SftRow
-from haloforge.trainer.sft import shuffle_families
+from haloforge.trainer.sft import shuffle_families, split_rows
 
 log = logging.getLogger("haloforge")
-
-DIGEST_CHARACTERS = 16
 
 
 class RowSplit(TypedDict):
@@ -28,6 +24,13 @@ class RowSplit(TypedDict):
     validation: list[int]
     unused: list[int]
     """Test tasks of an earlier run. They would lose that role if they selected a checkpoint."""
+
+
+def draw_plain_split(config: SftConfig, rows: Sequence[SftRow]) -> RowSplit:
+    """Hold out a share of the prompts, for a model without a history."""
+    _, validation = split_rows(rows, config.data.validation_split, config.seed)
+    held_out = {row.family for row in validation}
+    return {"validation": [position for position, row in enumerate(rows) if row.family in held_out], "unused": []}
 
 
 def draw_row_split(config: SftConfig, rows: Sequence[SftRow], history: TaskHistory) -> RowSplit:
@@ -57,27 +60,3 @@ def draw_row_split(config: SftConfig, rows: Sequence[SftRow], history: TaskHisto
     if split["unused"]:
         log.info("%d rows are not trained on, because the starting model's runs held them out", len(split["unused"]))
     return split
-
-
-def digest_rows(rows: Sequence[SftRow]) -> str:
-    return hashlib.sha256(repr([_select_hashed(row) for row in rows]).encode()).hexdigest()[:DIGEST_CHARACTERS]
-
-
-def count_digested_rows(rows: Sequence[SftRow], digest: str | None) -> int | None:
-    """Return the n for which `digest_rows(rows[:n])` is this digest, or None. It hashes each row only once."""
-    open_list = hashlib.sha256(b"[")
-    for count, row in enumerate(rows, 1):
-        open_list.update(repr(_select_hashed(row)).encode())
-        closed_list = open_list.copy()
-        closed_list.update(b"]")
-        if closed_list.hexdigest()[:DIGEST_CHARACTERS] == digest:
-            return count
-        open_list.update(b", ")
-    return None
-
-
-def _select_hashed(row: SftRow) -> object:
-    """Hash no more than a row has, so that the digests of earlier releases stay valid."""
-    if any(turn.calls for turn in row.turns):
-        return format_messages(row.turns)
-    return (row.prompt, row.completion, row.before) if row.before else (row.prompt, row.completion)

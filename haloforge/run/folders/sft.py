@@ -1,4 +1,4 @@
-"""The output folder of an SFT: its identity, its checkpoints, its metrics, and whether it is complete.
+"""The output folder of an SFT: its identity, its rows, its checkpoints, its metrics, and whether it is complete.
 
 Only the driver writes it. Checkpoints are complete when they appear. The metrics row of a step is written before that
 step's checkpoint, so a training that resumes from a checkpoint drops the later rows and repeats none. Not here:
@@ -7,18 +7,20 @@ training (haloforge.trainer.sft), and sending folders between nodes (haloforge.a
 
 from __future__ import annotations
 
-import json
 import logging
 import re
 import shutil
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from haloforge import config as schema
+from haloforge import migrations
 from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput
-from haloforge.core.files import RowFile, format_json_line, stop_on_write_error
+from haloforge.core.files import RowFile, format_json_line, read_whole_lines, replace_file, stop_on_write_error
+from haloforge.core.fingerprints import digest_file
 from haloforge.core.ownership import choose_backup_path
 from haloforge.data.history import TaskHistory
 from haloforge.run.folders import layouts
@@ -31,8 +33,24 @@ log = logging.getLogger("haloforge")
 
 STATISTICS = layouts.SFT.record
 LOG_FILE = layouts.SFT.first_file
+ROWS_FILE = "sft_rows.jsonl"
 OWN_FILES = re.compile(rf"(checkpoint-\d+|{FINAL_MODEL})(\.part)?")
 """The names of the folders that a training writes here."""
+
+
+@dataclass(frozen=True)
+class Beginning:
+    """What the folder stores when a training begins or resumes."""
+
+    run: dict[str, Any]
+    """The entries of `run` in the statistics, among them `identity`."""
+    config: dict[str, Any]
+    versions: dict[str, str]
+    history: TaskHistory | None
+    """None: the folder has it already."""
+    row_lines: Iterable[str]
+    source: str
+    """A digest of the bytes that the rows come from."""
 
 
 class SftFolder(OutputFolder):
@@ -42,15 +60,27 @@ class SftFolder(OutputFolder):
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)
-        self.statistics: dict[str, Any] = {"schema": 1, "run": {}, "finished": False}
-        self._pending_record: tuple[dict[str, Any], dict[str, Any], dict[str, str], TaskHistory | None] | None = None
+        self.statistics: dict[str, Any] = migrations.SFT.stamp({"run": {}, "finished": False, "cut_short": False})
+        self._beginning: Beginning | None = None
         self._metrics = RowFile(path / METRICS_FILE)
         self._board: TensorBoardLog | None = None
+
+    def migrate(self) -> None:
+        if (self.path / STATISTICS).exists():
+            migrations.SFT.migrate(self.path / STATISTICS)
 
     def load(self) -> None:
         """Read the statistics, if there are any."""
         if (self.path / STATISTICS).exists():
-            self.statistics = json.loads((self.path / STATISTICS).read_text(encoding="utf-8"))
+            self.statistics, _ = migrations.SFT.read(self.path / STATISTICS)
+
+    def read_row_lines(self) -> Iterable[bytes] | None:
+        """Return the lines of the stored rows. None: their file has been deleted or changed."""
+        return read_whole_lines(self.path / ROWS_FILE) if self._has_rows() else None
+
+    def _has_rows(self) -> bool:
+        file = self.path / ROWS_FILE
+        return file.is_file() and digest_file(file) == self.statistics["run"].get("rows", {}).get("digest")
 
     def list_foreign_entries(self) -> list[Path]:
         """Also lists the models that another trainer has saved here since this command first used the folder."""
@@ -71,43 +101,43 @@ class SftFolder(OutputFolder):
 
     @property
     def complete(self) -> bool:
-        return bool(self.statistics["finished"]) and not self.is_cut_short and self.final_model.is_dir()
+        return bool(self.statistics["finished"]) and self.final_model.is_dir()
 
     @property
     def is_cut_short(self) -> bool:
-        """Whether a deadline ended the training. Earlier releases marked such a training finished, with a notice."""
-        has_notice = any(text.startswith(checkpoints.TIME_WAS_UP) for text in self.statistics.get("notices", ()))
-        return bool(self.statistics.get("cut_short", has_notice))
+        """Whether a deadline ended the training."""
+        return bool(self.statistics["cut_short"])
 
-    def begin(
-        self,
-        identity: Mapping[str, Any],
-        config: dict[str, Any],
-        versions: dict[str, str],
-        history: TaskHistory | None = None,
-        **entries: Any,
-    ) -> None:
-        """Register the identity, the settings, the task history if it is new, and more `entries` for the statistics.
+    def begin(self, beginning: Beginning) -> None:
+        """Register what the training begins with.
 
-        They are written only with the first log row, when the trainer has accepted all settings. That way the next
+        It is written only with the first log row, when the trainer has accepted all settings. That way the next
         command does not inherit a setting that was refused.
 
         Raises:
             BadInput: the folder holds another training.
         """
-        self.require_same_identity(identity)
-        self._pending_record = ({"identity": dict(identity), **entries}, config, versions, history)
+        self.require_same_identity(beginning.run["identity"])
+        self._beginning = beginning
 
     def _record(self) -> None:
-        if self._pending_record is not None:
-            run, config, versions, history = self._pending_record
-            self.statistics["run"] |= run | {"name": self.path.name}
-            if history is not None:
-                history.write(self.path)
-            self.write_config(config)
-            self.write_json("versions.json", versions)
-            self.write_json(STATISTICS, self.statistics)
-            self._pending_record = None
+        beginning = self._beginning
+        if beginning is None:
+            return
+
+        file = self.path / ROWS_FILE
+        if not self._has_rows():
+            with stop_on_write_error(file), replace_file(file) as stream:
+                stream.writelines(beginning.row_lines)
+        if beginning.history is not None:
+            beginning.history.write(self.path)
+        self.write_config(beginning.config)
+        self.write_json("versions.json", beginning.versions)
+
+        rows = {"source": beginning.source, "digest": digest_file(file)}
+        self.statistics["run"] |= beginning.run | {"name": self.path.name, "rows": rows}
+        self.write_json(STATISTICS, self.statistics)
+        self._beginning = None
 
     def require_same_identity(self, identity: Mapping[str, Any]) -> None:
         before = self.statistics["run"].get("identity")

@@ -11,7 +11,7 @@ from haloforge.core.errors import BadInput
 from haloforge.run.folders import layouts
 from haloforge.run.folders.output import list_named_paths, resolve_config
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.sft import SftFolder
+from haloforge.run.folders.sft import Beginning, SftFolder
 from tests.support.fake_runs import begun
 from tests.support.trees import put_files, read_tree
 
@@ -120,7 +120,7 @@ def test_a_copy_of_a_run_that_followed_the_link_goes_on(run, tmp_path):
 def test_what_others_add_to_a_fine_tunings_folder_is_kept(tmp_path):
     with closing(SftFolder(tmp_path)) as folder:
         folder.open()
-        folder.begin({"seed": 1}, {}, {})
+        folder.begin(Beginning({"identity": {"seed": 1}}, {}, {}, None, [], ""))
         folder.find_resume_point(None)
         folder.on_log({"step": 1, "train_loss": 1.0})
     put_files(tmp_path, "logs/server.log", "logs/trial/events.out.tfevents.1700000000.host.12.0")

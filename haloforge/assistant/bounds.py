@@ -15,7 +15,7 @@ from haloforge.judge.verifiers import VERIFIERS
 
 MAX_TEXT_BYTES = 2**20
 """The size limit of code, of tests, and of a prompt."""
-INPUT_KEYS = ("model.name", "sft_checkpoint", "raft.control_of", *SOURCE_KEYS)
+INPUT_KEYS = ("model.name", "model.base", "sft_checkpoint", "raft.control_of", *SOURCE_KEYS)
 """Settings that name input files or folders, which must be inside the working directory."""
 USER_KEYS = (
     "allow_weak",

@@ -36,9 +36,9 @@ from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
 
 
-def find_start_point(model: str) -> StartPoint:
+def find_start_point(model: str, base: str | None = None) -> StartPoint:
     """Resolve a path, a hub id, or the folder of a RAFT or SFT run to its model or adapter."""
-    return resolve_start_point(find_model(model)).with_permanent_folders()
+    return resolve_start_point(find_model(model), other_base=base).with_permanent_folders()
 
 
 def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bool) -> tuple[Benchmark, Measurement]:
@@ -50,7 +50,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
 
     require_packages("ray", "torch", "transformers", "vllm")
     benchmark.check(fresh)
-    start = find_start_point(model)
+    start = find_start_point(model, benchmark.config.model.base)
     require_usable_adapter(start, is_served=True)
 
     folder = benchmark.folder

@@ -12,7 +12,7 @@ import typer
 from haloforge import config as schema
 from haloforge.commands.benchmark_job import measure_and_print, print_ranking
 from haloforge.commands.database import Database, NoValues, Tables, choose_database
-from haloforge.commands.options import Debug, Quiet, Set, SkipBad, collect_settings
+from haloforge.commands.options import Base, Debug, Quiet, Set, SkipBad, collect_settings
 from haloforge.commands.raft import Environment, Temperature, Tools, Verifier
 from haloforge.config import RaftConfig
 from haloforge.config.idle import is_for_training
@@ -68,6 +68,7 @@ OPTIONS_OF_FULL = {
 def run(
     context: typer.Context,
     model: AnyModel = None,
+    base: Base = None,
     url: Url = None,
     prompts: Annotated[
         str | None, typer.Option("--tasks", "--prompts", help="tasks with tests: file, folder, pattern or hub id")
@@ -111,6 +112,7 @@ def run(
             "verifier.type": verifier,
             "episodes.tools": tools or None,
             "episodes.environment": environment,
+            "model.base": base,
             "generation.temperature": temperature,
             "verifier.skip_bad": skip_bad or None,
         }
@@ -171,6 +173,7 @@ def evaluate(
     context: typer.Context,
     benchmark: Annotated[str, typer.Option(help="humaneval, mbpp, livecodebench, multipl_e-rs, …")],
     model: AnyModel = None,
+    base: Base = None,
     url: Url = None,
     split: Annotated[str | None, typer.Option(help="split of the set (the one for evaluation)")] = None,
     limit: Limit = None,
@@ -208,7 +211,7 @@ def evaluate(
         default_split = dataset.for_evaluation[0] if dataset.for_evaluation else None
         split = split or split_suffix or default_split
 
-        flag_values = {"generation.temperature": temperature, "verifier.skip_bad": skip_bad or None}
+        flag_values = {"model.base": base, "generation.temperature": temperature, "verifier.skip_bad": skip_bad or None}
         settings = resolve_settings(config, set_, flag_values)
         bad_rows = make_bad_rows(settings)
         selected_tasks = {task.id: task for task in islice(tasks(name, split, input, bad_rows.reasons), limit)}

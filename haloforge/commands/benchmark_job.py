@@ -96,7 +96,7 @@ def measure_and_rank(
     # Report a mistyped model name now, not after the earlier models have been evaluated.
     if not server:
         for model in models:
-            find_start_point(model)
+            find_start_point(model, benchmark.config.model.base)
 
     are_distinct = len({Path(model).name for model in models}) == len(models)
     names = {model: Path(model).name if are_distinct else model.strip("./").replace("/", "--") for model in models}

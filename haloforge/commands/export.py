@@ -6,13 +6,14 @@ from typing import Annotated
 
 import typer
 
-from haloforge.commands.options import Debug
+from haloforge.commands.options import Base, Debug
 from haloforge.progress.terminal import exit_on_error, show
 
 
 def export(
     model: Annotated[str, typer.Argument(help="run folder, model or adapter folder, or hub id")],
     format_: Annotated[str, typer.Option("--format", help="merged, gguf or onnx")] = "merged",
+    base: Base = None,
     quantize: Annotated[
         str | None,
         typer.Option(
@@ -78,7 +79,7 @@ def export(
             tasks=tasks,
             check=check,
             llama_cpp=llama_cpp,
-            config=resolve_settings(config, None, {}),
+            config=resolve_settings(config, None, {"model.base": base}),
             baseline=baseline,
             reference=reference,
             deadline=parse_deadline(None, hours),

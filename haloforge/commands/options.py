@@ -11,6 +11,7 @@ import typer
 from haloforge.core.errors import BadInput
 
 AsJson = Annotated[bool, typer.Option("--json", help="print JSON")]
+Base = Annotated[str | None, typer.Option(help="base model of an adapter, in place of the 4-bit copy that it records")]
 Debug = Annotated[bool, typer.Option("--debug", help="print tracebacks and debug logs")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="check everything and print what would run, but start nothing")]
 Quiet = Annotated[bool, typer.Option("--quiet", help="print only warnings, errors and the result")]

@@ -12,7 +12,7 @@ import typer
 import yaml
 
 from haloforge import config as schema
-from haloforge.commands.options import Debug, DryRun, Quiet, Set, SkipBad, collect_settings
+from haloforge.commands.options import Base, Debug, DryRun, Quiet, Set, SkipBad, collect_settings
 from haloforge.config.deadline import Deadline, parse_deadline
 from haloforge.core import paths
 from haloforge.core.launch import read_launch
@@ -86,6 +86,7 @@ def train(
     config: Config = None,
     model: Model = None,
     checkpoint: Checkpoint = None,
+    base: Base = None,
     tasks: Prompts = None,
     verifier: Verifier = None,
     tools: Tools = None,
@@ -122,6 +123,7 @@ def train(
     flag_values: dict[str, Any] = {
         "sft_checkpoint": checkpoint,
         "model.name": model,
+        "model.base": base,
         "prompts": tasks,
         "verifier.type": verifier,
         "episodes.tools": tools or None,
@@ -202,6 +204,7 @@ def _build_child_command(options: list[str], fresh: bool, deadline: Deadline | N
 def forecast(
     config: Config = None,
     checkpoint: Checkpoint = None,
+    base: Base = None,
     model: Model = None,
     prompts: Prompts = None,
     verifier: Verifier = None,
@@ -220,6 +223,7 @@ def forecast(
     flag_values = {
         "sft_checkpoint": checkpoint,
         "model.name": model,
+        "model.base": base,
         "prompts": prompts,
         "verifier.type": verifier,
         "output_dir": output,

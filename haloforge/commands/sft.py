@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from haloforge.commands.options import Debug, DryRun, Quiet, Set, collect_settings
+from haloforge.commands.options import Base, Debug, DryRun, Quiet, Set, collect_settings
 from haloforge.config import SftConfig
 from haloforge.config.deadline import parse_deadline
 from haloforge.progress.terminal import exit_on_error
@@ -29,6 +29,7 @@ def train(
     config: Annotated[str | None, typer.Option(help="YAML config file; flags override it")] = None,
     data: Annotated[str | None, typer.Option(help="rows to train on: file, folder, pattern or hub id")] = None,
     model: Annotated[str | None, typer.Option(help="model or adapter folder to start from")] = None,
+    base: Base = None,
     output: Annotated[str | None, typer.Option(help=f"output folder ({DEFAULTS.output_dir})")] = None,
     epochs: Annotated[int | None, typer.Option(help=f"passes over the data ({DEFAULTS.training.epochs})")] = None,
     learning_rate: LearningRate = None,
@@ -46,6 +47,7 @@ def train(
     flag_values: dict[str, Any] = {
         "data.train_file": data,
         "model.name": model,
+        "model.base": base,
         "output_dir": output,
         "training.epochs": epochs,
         "training.learning_rate": learning_rate,

@@ -48,6 +48,9 @@ class ModelBlock(Block):
     name: str | None = None
     """A Hugging Face causal LM as a folder or hub id, or `builtin:practice/base`, the demo's own base.
     `haloforge sft train` takes Qwen/Qwen2.5-Coder-7B if none is named."""
+    base: str | None = None
+    """The base model of an adapter, in place of the one that the adapter records: the unquantised model, for an adapter
+    of QLoRA that records a 4-bit copy. It is accepted if the shapes fit."""
     trust_remote_code: bool = False
     """Runs Python code that comes with the model, in the generator and in the trainer."""
     attn_implementation: str | None = None

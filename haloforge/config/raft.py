@@ -508,6 +508,7 @@ ENGINE_ONLY_KEYS = (
     "safetensors_load_strategy",
 )
 CHANGEABLE_KEYS = (
+    ("model", "base"),  # the model is compared by its files
     ("raft", "num_cycles"),
     ("hardware", "env"),
     ("training", "ranks"),

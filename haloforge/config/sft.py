@@ -108,6 +108,7 @@ class SftConfig(RootBlock):
 
 SFT_CHANGEABLE_KEYS = (
     ("model", "name"),
+    ("model", "base"),
     ("data", "train_file"),
     ("replay", "file"),
     ("hardware", "env"),

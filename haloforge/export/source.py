@@ -98,14 +98,15 @@ def find_source(name: str, prompts: str | None, max_tasks: int, config: RaftConf
     Raises:
         BadInput: the model or the task file does not exist.
     """
+    config = config or RaftConfig()
     folder = Path(name)
     with suppress(BadInput):  # it may be a hub id
         folder = paths.find_input(name, "model")
     if (folder / STATISTICS_FILE).is_file():
-        return _decide_form(_read_run(folder, prompts, max_tasks))
+        return _decide_form(_read_run(folder, prompts, max_tasks, config.model.base))
 
-    start = resolve_start_point(find_model(name))
-    config = inherit_prompt_format(config or RaftConfig(), start)
+    start = resolve_start_point(find_model(name), other_base=config.model.base)
+    config = inherit_prompt_format(config, start)
     tasks, groups = _read_named_tasks(config, prompts, max_tasks) if prompts else ({}, {})
     config = fit_to_context(config, start.base_dir) if tasks else config
     return _decide_form(ExportSource(start, folder.name or "model", config, tasks, groups=groups))
@@ -117,7 +118,7 @@ def _decide_form(source: ExportSource) -> ExportSource:
     return replace(source, config=config, tasks=apply_form(source.tasks, config), validation=validation)
 
 
-def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource:
+def _read_run(folder: Path, prompts: str | None, max_tasks: int, base: str | None) -> ExportSource:
     run = RunFolder.read(folder)
     if run.statistics.get("best_cycle") is None:
         raise BadInput(f"{folder} has no trained model yet: no cycle has come to its end")
@@ -128,7 +129,7 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int) -> ExportSource
     except BadInput as e:
         log.warning("%s in %s, if the verifier needs it to measure the export", e, CONFIG_FILE)
     config = RaftConfig.model_validate(stored_config) if stored_config else RaftConfig()
-    start = resolve_start_point(folder / "final_model")
+    start = resolve_start_point(folder / "final_model", other_base=base)
     source = ExportSource(start, folder.name, config, run=run)
 
     if prompts:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("haloforge")
 
 FINAL_MODEL = "final_model"
-REPLACED_KEYS = ("model.name", "sft_checkpoint", "output_dir")
+REPLACED_KEYS = ("model.name", "model.base", "sft_checkpoint", "output_dir")
 FLAGS = {"prompts": "--tasks", "data.train_file": "--data"}
 
 

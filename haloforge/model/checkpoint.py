@@ -115,11 +115,16 @@ class StartPoint:
         return StartPoint(base_dir, adapter_dir)
 
 
-def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None = None) -> StartPoint:
+def resolve_start_point(
+    checkpoint: str | Path | None, model: str | Path | None = None, *, other_base: str | None = None
+) -> StartPoint:
     """Return the starting model that `sft_checkpoint` (a full model or an adapter) and `model` name together.
 
     An adapter names its base in its own config, and `model` must then agree with it. A base that was moved is
     recognised by its folder's name.
+
+    Args:
+        other_base: `model.base`, a folder or hub id. An adapter is put on it if the shapes fit, whatever it records.
 
     Raises:
         BadInput: neither is given, a folder is not a complete model or adapter, or the two contradict each other.
@@ -142,6 +147,11 @@ def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None 
             "or cut short; copy or train it again"
         )
 
+    if other_base:
+        named_base = _require_start(find_model(other_base))
+        require_fit(folder, named_base)
+        return StartPoint(str(named_base), str(start))
+
     # Find the base that the adapter records: a local folder, or else a model on the hub.
     config = read_adapter_config(folder)
     recorded_base = str(config.get("base_model_name_or_path") or "")
@@ -163,15 +173,15 @@ def resolve_start_point(checkpoint: str | Path | None, model: str | Path | None 
         if not is_that_base:
             raise BadInput(
                 f"adapter {checkpoint} belongs to base {recorded_base}, but model is {model}: set model to that base "
-                "or leave it out"
+                "or leave it out. If it is the same model, such as unquantised, name it with --base"
             )
         base = _require_start(model_dir)
 
     if base is None:
         raise BadInput(
             f"adapter {start} names base {recorded_base or 'nothing'} (adapter_config.json, "
-            "base_model_name_or_path), which is not a model folder on this machine: put the base there, or write its "
-            "folder into that field"
+            "base_model_name_or_path), which is not a model folder on this machine: put the base there, or name it "
+            "with --base"
         )
     require_fit(folder, base)
     return StartPoint(str(base), str(start))

@@ -121,10 +121,7 @@ def build_on_meta_device(folder: str | Path, trust_remote_code: bool, multimodal
 
 
 def _explain_missing(name: str) -> ValueError:
-    return ValueError(
-        f"the base's files lack {name}, or have it quantised; name the unquantised model in the adapter's "
-        "base_model_name_or_path"
-    )
+    return ValueError(f"the base's files lack {name}, or have it quantised; name the unquantised model with --base")
 
 
 def make_placeholder(tensor: Tensor) -> Tensor:

@@ -181,7 +181,7 @@ def test_a_moved_base_is_known_by_its_folders_name(tmp_path):
     assert resolve_start_point(lora, moved) == StartPoint(str(moved), str(lora))
     with pytest.raises(BadInput, match="/gone/base"):
         resolve_start_point(lora, stranger)
-    with pytest.raises(BadInput, match=r"base_model_name_or_path.*write its folder"):
+    with pytest.raises(BadInput, match=r"base_model_name_or_path.*name it with --base"):
         resolve_start_point(lora, None)
 
 
@@ -299,6 +299,20 @@ def test_an_adapter_of_another_shape_is_refused_before_anything_loads(tmp_path, 
         resolve_start_point(folder)
     assert told in str(error.value)
     assert "made for another base" in str(error.value)
+
+
+@pytest.mark.parametrize("recorded", ["coder-bnb-4bit", "unsloth/coder-bnb-4bit"])
+def test_an_adapter_goes_on_another_base_that_is_named_if_the_shapes_fit(tmp_path, recorded):
+    folder = adapter(tmp_path / "adapter", recorded)
+    model(folder / "coder-bnb-4bit", quantization_config={"load_in_4bit": True})
+    shaped(folder / "adapter_model.safetensors", {"base_model.model.model.layers.0.q_proj.lora_A.weight": [4, 64]})
+    fitting, wider = model(tmp_path / "coder"), model(tmp_path / "wider")
+    shaped(fitting / "model.safetensors", {"model.layers.0.q_proj.weight": [64, 64]})
+    shaped(wider / "model.safetensors", {"model.layers.0.q_proj.weight": [96, 96]})
+
+    assert resolve_start_point(folder, other_base=str(fitting)) == StartPoint(str(fitting), str(folder))
+    with pytest.raises(BadInput, match="made for another base"):
+        resolve_start_point(folder, other_base=str(wider))
 
 
 def test_an_adapter_of_the_model_without_its_head_is_refused_for_that(tmp_path):

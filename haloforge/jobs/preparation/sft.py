@@ -107,7 +107,7 @@ def prepare_sft(config: SftConfig, folder: SftFolder | None = None) -> PreparedS
     data = read_stored_rows(config, folder) if folder else None
     rows = data.rows if data else import_rows(config, run)
 
-    start = find_sft_start(config.model.name or DEFAULT_MODEL)
+    start = find_sft_start(config.model.name or DEFAULT_MODEL, config.model.base)
     require_method(config, start)
     warn_of_limits(config, start)
     check_lora_settings(config, start)
@@ -176,10 +176,10 @@ def check_row_lengths(tokenizer: Any, rows: Sequence[SftRow], config: SftConfig,
     return lengths.longest
 
 
-def find_sft_start(name: str) -> StartPoint:
+def find_sft_start(name: str, base: str | None = None) -> StartPoint:
     """The model or adapter of this name, or a demo's base. Raises BadInput."""
     if not name.startswith(paths.BUILTIN_PREFIX):
-        return resolve_start_point(find_model(name))
+        return resolve_start_point(find_model(name), other_base=base)
     language = next((language for prefix, language in DEMO_LANGUAGES.items() if name == f"{prefix}base"), None)
     if language is None:
         raise BadInput(

@@ -31,7 +31,7 @@ def find_start(config: RaftConfig, demo: DemoFolder | None = None) -> StartPoint
             raise BadInput(f"{name!r} is not a built-in model; use {paths.BUILTIN_PREFIX}practice/base, or your own")
         return demo.start
     base = config.model.name if config.sft_checkpoint and config.model.name else None
-    return resolve_start_point(find_model(name), find_model(base) if base else None)
+    return resolve_start_point(find_model(name), find_model(base) if base else None, other_base=config.model.base)
 
 
 def find_resumed_start(config: RaftConfig, demo: DemoFolder | None, run: RunFolder) -> StartPoint:

@@ -53,6 +53,7 @@ def start(is_released=False, **settings):
     config, prepared, folder = raft._check_inputs(raft.resolve_config(None, values | settings), fresh=False)
     with folder.hold(fresh=False):
         changes = raft._compare_with_stored_run(folder, config, prepared)
+        folder.statistics["run"]["base"] = prepared.start.base_dir
         _record_identity(folder, prepared.identity(config), config, prepared, {})
         with keep_provenance(folder, prepared.describe(config), Changes()):
             pass

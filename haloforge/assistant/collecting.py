@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
+
+from filelock import FileLock
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import format_json_line, write_text
 from haloforge.core.records import PASSED, Task, VerifyResult
+from haloforge.core.texts import decode_text
 from haloforge.judge.tasks.prompts import compute_content_digest, format_prompt_row
 
 MAX_FILE_BYTES = 64 * 2**20
@@ -40,7 +40,7 @@ def collect_task(file: Path, task: Task, result: VerifyResult) -> str:
     id = f"collected-{compute_content_digest(Task('', task.text, language))}"
     task = replace(task, id=id, language=language, reference=None, few_shot=(), before=(), metadata={})
     try:
-        with _lock_folder(file.parent):
+        with FileLock(file.with_name(f".{file.name}.lock")):  # several servers may share the file
             lines = _read_lines(file)
             other_lines = [line for row_id, line in lines if row_id != id]
             write_text(file, "".join([*other_lines, format_json_line(format_prompt_row(task))]))
@@ -56,21 +56,7 @@ def _read_lines(file: Path) -> list[tuple[object, str]]:
     if file.stat().st_size > MAX_FILE_BYTES:
         raise BadInput(f"{file} has more than {MAX_FILE_BYTES >> 20} MiB; name a new file with --collect")
     try:
-        lines = file.read_text(encoding="utf-8-sig").split("\n")
+        lines = decode_text(file.read_bytes(), "collection", file).replace("\r\n", "\n").split("\n")
         return [(json.loads(line).get("id"), f"{line}\n") for line in lines if line.strip()]
     except (OSError, ValueError, AttributeError) as e:
-        raise BadInput(f"cannot read {file} as UTF-8 with a JSON object a line; name another with --collect") from e
-
-
-@contextmanager
-def _lock_folder(folder: Path) -> Iterator[None]:
-    """Lock the collection's folder, because several servers may share the file.
-
-    A lock on the file itself would be lost when the file is replaced.
-    """
-    handle = os.open(folder, os.O_RDONLY)
-    try:
-        fcntl.flock(handle, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(handle)
+        raise BadInput(f"cannot read {file} as a JSON object a line; name another with --collect") from e

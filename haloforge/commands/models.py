@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Annotated, get_args
 
 import typer
@@ -16,6 +15,7 @@ from haloforge.hardware.measuring import HardwareBudget, measure_hardware
 from haloforge.model.architectures import name_architecture
 from haloforge.model.hub import find_hub_id
 from haloforge.model.known import KnownModel, find_known_model, list_models, read_families
+from haloforge.progress.columns import format_columns
 from haloforge.progress.terminal import exit_on_error, show
 from haloforge.readiness import fit, format_checks
 
@@ -73,16 +73,6 @@ LEGEND = (
     "documented: what earlier documents named. here: what this machine has the memory for.",
     "tested: a tiny model of this architecture went from training, through vLLM, to a GGUF file that answers.",
 )
-
-
-def format_columns(rows: Sequence[Sequence[str]]) -> list[str]:
-    """Format rows as aligned lines, with each column as wide as its widest cell."""
-    widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]))]
-    lines = []
-    for row in rows:
-        cells = [cell.ljust(width) for cell, width in zip(row, widths, strict=True)]
-        lines.append("  ".join(cells).rstrip())
-    return lines
 
 
 @app.command()

@@ -13,7 +13,7 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
-from haloforge.core.texts import detect_encoding
+from haloforge.core.texts import decode_text
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.sources.files import is_row_file, log_progress
 from haloforge.judge.importers.sources.sources import find_source, is_hub_name
@@ -219,7 +219,7 @@ def _read_source(name: str, language: str | None, checks: TypedChecks) -> RowAns
                 f"{path}: no language is known for files named .{suffix}; add --language, or --input for a JSONL file"
             )
 
-    text = open_notebook(content.decode(detect_encoding(content[:8]), "replace").removeprefix("\ufeff"))
+    text = open_notebook(decode_text(content, "source", Path(name)))
     if not checks:
         return RowAnswer(text, Task(name, "", language), suffix not in _PROSE and not has_fences(text), name)
     row = {"language": language, **checks.row(parse_language(language)), "id": name}

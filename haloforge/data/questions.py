@@ -16,7 +16,7 @@ from pathlib import Path
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
-from haloforge.core.texts import read_any_text
+from haloforge.core.texts import read_text
 from haloforge.judge.importers.guesses.fields import read_name
 from haloforge.judge.importers.sources import sheets
 from haloforge.judge.importers.sources.files import PlacedRow, Row
@@ -165,7 +165,7 @@ def _read_sheet(file: Path) -> list[PlacedRow]:
     if file.is_file() and file.suffix.lower() in sheets.WORKBOOK_SUFFIXES:
         lines = _read_sheet_with_queries(file)
     elif file.is_file() and sheets.is_csv(file):
-        text = read_any_text(file, "questions")
+        text = read_text(file, "questions")
         delimiter = sheets.detect_delimiter(text, file, _is_query)[0]
         lines = list(sheets.read_csv_lines(text, delimiter, file))
     else:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import math
 from pathlib import Path
@@ -96,9 +95,14 @@ def read_weight_shapes(folder: str | Path) -> dict[str, list[int]]:
 
 
 def read_tensor_shapes(file: Path) -> dict[str, list[int]]:
-    """Return the shapes by tensor name from a safetensors header; empty if it cannot be read."""
-    tensors, _ = _read_header(file)
-    return {name: tensor["shape"] for name, tensor in tensors.items()}
+    """Return the shapes by tensor name from a safetensors header; empty if the file is missing or damaged."""
+    from safetensors import SafetensorError, safe_open
+
+    try:
+        with safe_open(file, "numpy") as tensors:
+            return {name: tensors.get_slice(name).get_shape() for name in tensors.offset_keys()}
+    except (OSError, SafetensorError):
+        return {}
 
 
 def find_faulty_weights(folder: Path) -> list[str]:
@@ -120,24 +124,4 @@ def is_complete_file(file: Path) -> bool:
     """Whether a weight file is complete. A safetensors file must end exactly where its last tensor does."""
     if file.suffix != ".safetensors":
         return file.is_file() and file.stat().st_size > 0
-    tensors, start = _read_header(file)
-    ends = [tensor["data_offsets"][1] for tensor in tensors.values()]
-    return bool(ends) and start + max(ends) == file.stat().st_size
-
-
-def _read_header(file: Path) -> tuple[dict[str, Any], int]:
-    """Return a safetensors file's tensor headers by name and the offset of their data, or ({}, 0) for any other file.
-
-    The format is 8 bytes of header length (little endian), a JSON header with shapes and offsets, and then the data.
-    """
-    with contextlib.suppress(OSError, ValueError, LookupError, TypeError, AttributeError), file.open("rb") as stream:
-        header_length = int.from_bytes(stream.read(8), "little")
-        header = json.loads(stream.read(header_length)) if header_length <= file.stat().st_size - 8 else {}
-        tensors = {name: tensor for name, tensor in header.items() if name != "__metadata__"}
-        if all(map(_is_valid_entry, tensors.values())):
-            return tensors, 8 + header_length
-    return {}, 0
-
-
-def _is_valid_entry(tensor: Any) -> bool:
-    return isinstance(tensor["data_offsets"][1], int) and isinstance(tensor["shape"], list)
+    return bool(read_tensor_shapes(file))

@@ -18,6 +18,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.escapes import format_json
 from haloforge.core.files import write_text
 from haloforge.core.sealing import seal_secrets, unseal_secrets
+from haloforge.core.texts import read_text
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.metadata import MODEL_RECORD_FILE, read_json_object, read_model_record
 from haloforge.model.project_form import RECORD_FILE as FORM_FILE
@@ -101,7 +102,7 @@ def record_prompt_format(model: Path, config: RaftConfig | SftConfig, texts_only
 def read_chat_template(folder: Path) -> str | None:
     """Read a folder's chat template from the places where transformers looks, without loading the tokenizer."""
     if (folder / TEMPLATE_FILE).is_file():
-        return (folder / TEMPLATE_FILE).read_text(encoding="utf-8", errors="replace")
+        return read_text(folder / TEMPLATE_FILE, "chat template").replace("\r\n", "\n")
     for name in ("tokenizer_config.json", "chat_template.json"):
         template = read_json_object(folder / name).get("chat_template")
         if isinstance(template, list):  # some models have a second one, for tools

@@ -75,12 +75,9 @@ def test_unclear_columns_are_named(convert, text, message):
         convert(text)
 
 
-@pytest.mark.parametrize(
-    ("encoding", "question"), [("cp1252", "Wer zählt €?"), ("cp1251", "Как зовут наших клиентов?")]
-)
-def test_a_windows_encoding_is_read_and_named(convert, caplog, encoding, question):
-    assert convert(f"question,query\r\n{question},{NAMES}\r\n".encode(encoding)) == [(question, NAMES)]
-    assert f"is read as {encoding}" in caplog.text
+def test_a_windows_encoding_is_refused_with_advice(convert):
+    with pytest.raises(BadInput, match=r'is not UTF-8 \(line 2\).*"CSV UTF-8"'):
+        convert(f"question,query\r\nWer zählt €?,{NAMES}\r\n".encode("cp1252"))
 
 
 def test_a_workbook_is_read_from_the_sheet_that_has_queries(convert, caplog):

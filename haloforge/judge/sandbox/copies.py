@@ -6,7 +6,6 @@ its parent folders. Without them, that user must be able to enter every parent f
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import logging
 import os
@@ -39,6 +38,8 @@ def make_readable_copy(root: str, parts: Sequence[str], leave_out: Sequence[str]
     Raises:
         MissingTool: it cannot be written.
     """
+    from filelock import FileLock
+
     status = os.stat(f"{root}/{parts[0]}")
     key = hashlib.sha256(repr((root, parts, leave_out, status.st_size, status.st_mtime_ns)).encode()).hexdigest()
     folder = SHARED_CACHE / f"{os.path.basename(root)}-{key[:16]}"
@@ -46,8 +47,7 @@ def make_readable_copy(root: str, parts: Sequence[str], leave_out: Sequence[str]
     try:
         SHARED_CACHE.mkdir(parents=True, exist_ok=True)
         SHARED_CACHE.chmod(0o755)
-        with open(f"{folder}.lock", "w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
+        with FileLock(f"{folder}.lock"):
             if not folder.exists():
                 log.info("copying %s to %s: the user of sandboxes may not read it where it is", root, folder)
                 with tempfile.TemporaryDirectory(dir=SHARED_CACHE) as staging:

@@ -1,19 +1,17 @@
 """A disk cache of reference solutions' runs, so that each is run only once per machine.
 
-Each run has one file, which also serves as a lock, because a task's samples reach several verifiers at the same time.
+Each run has one file and a lock, because a task's samples reach several verifiers at the same time.
 If a file is incomplete or unusable, the reference simply runs again.
 """
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import json
 import platform
-import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from typing import IO, Any
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from haloforge.core import paths
@@ -48,13 +46,15 @@ def run_reference_once(verifier: Verifier, key: tuple[object, ...], run: Callabl
     name = hashlib.sha256(ascii((platform.node(), circumstances, positional, parts)).encode()).hexdigest()
     folder = paths.home() / "cache" / "references"
 
+    from filelock import FileLock, Timeout
+
     with ExitStack() as stack:
         file = None
         with suppress(OSError, ValueError):
             folder.mkdir(0o700, parents=True, exist_ok=True)
             file = stack.enter_context((folder / name).open("a+b", buffering=0))
-            _wait_for_lock(file)
-            stack.callback(fcntl.flock, file, fcntl.LOCK_UN)  # closing is not enough after a fork
+            with suppress(Timeout):
+                stack.enter_context(FileLock(folder / f"{name}.lock").acquire(MAX_WAIT_S, POLL_S))
             file.seek(0)
             return json.load(file)["record"]
 
@@ -69,10 +69,3 @@ def run_reference_once(verifier: Verifier, key: tuple[object, ...], run: Callabl
                 file.truncate(0)
                 file.write(text.encode())
         return record
-
-
-def _wait_for_lock(file: IO[bytes]) -> None:
-    for _ in range(int(MAX_WAIT_S / POLL_S)):
-        with suppress(BlockingIOError):
-            return fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        time.sleep(POLL_S)

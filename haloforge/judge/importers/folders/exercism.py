@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -39,7 +38,7 @@ def read_exercise(folder: Path) -> dict[str, Any]:
         BadInput: the folder is no exercise, is in another language, or asks for several source files.
     """
     try:
-        listed = json.loads((folder / EXERCISE_CONFIG).read_text(encoding="utf-8-sig"))["files"]
+        listed = json.loads(read_source(folder / EXERCISE_CONFIG))["files"]
         solution_files = list(listed["solution"])
         test_files = list(listed["test"])
         example_files = list(listed.get("example") or listed.get("exemplar") or ())
@@ -66,7 +65,7 @@ def read_exercise(folder: Path) -> dict[str, Any]:
         raise BadInput(f"{folder}: the test files {', '.join(missing)} are missing")
 
     documents = [folder / ".docs" / name for name in ("introduction.md", "instructions.md", "instructions.append.md")]
-    prompt = "\n\n".join(path.read_text(encoding="utf-8").strip() for path in documents if path.is_file())
+    prompt = "\n\n".join(read_source(path).strip() for path in documents if path.is_file())
     if language in _TRACK_FLAGS:
         language = _find_language(test_files[0]) or language  # a header's suffix does not tell C from C++
         flags = _choose_flags(files, language)
@@ -101,8 +100,11 @@ def _read_files(folder: Path) -> dict[str, str]:
 
     files = {}
     for path in filter(Path.is_file, paths):
-        with suppress(UnicodeDecodeError):  # bytecode, or a built test
-            files[path.relative_to(folder).as_posix()] = path.read_text(encoding="utf-8")
+        try:
+            files[path.relative_to(folder).as_posix()] = read_source(path)
+        except BadInput:
+            if _find_language(path.name):  # any other file is bytecode, or a built test
+                raise
     return files
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
-from haloforge.core.texts import decode_text, detect_encoding, read_any_text
+from haloforge.core.texts import decode_text, read_text
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.sources.files import MAX_ROW_BYTES, Row
 
@@ -121,19 +121,13 @@ def read_cases(pairs: Sequence[tuple[Path, Path]]) -> list[Row]:
 
 
 def read_source(file: Path) -> str:
-    """Read a program or a test case as Linux expects it: without Windows's line ends and byte order mark.
-
-    Bytes that are not UTF-8 are replaced. Old programs often have them in comments, where they do not matter.
-    """
-    data = file.read_bytes()
-    has_mark = data.startswith((b"\xff\xfe", b"\xfe\xff")) or detect_encoding(data[:8]) == "utf-8-sig"
-    text = decode_text(data, "test", file) if has_mark else data.decode("utf-8", "replace")
-    return text.replace("\r\n", "\n")
+    """Read a program or a test case as Linux expects it: without Windows's line ends and byte order mark."""
+    return decode_text(file.read_bytes(), "task", file).replace("\r\n", "\n")
 
 
 def read_statement(file: Path) -> str:
-    """Read a task's text, in any usual encoding. Raises BadInput if it is empty."""
-    text = re.sub(r"\r\n?", "\n", read_any_text(file, "statement"))
+    """Read a task's text. Raises BadInput if it is empty."""
+    text = re.sub(r"\r\n?", "\n", read_text(file, "statement"))
     if not text.strip():
         raise BadInput(f"the statement {file} is empty")
     return text

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.texts import read_any_text
+from haloforge.core.texts import read_text
 from haloforge.judge.answers.lexing import replace_spans
 from haloforge.judge.importers.folders.folder_files import (
     find_language,
@@ -91,7 +91,7 @@ def _refuse_unsupported(folder: Path, config: dict[str, Any], is_legacy: bool) -
 def _read_config(file: Path, constants: Mapping[str, str] | None = None) -> dict[str, Any]:
     from haloforge.core.strict_yaml import parse_yaml  # only such folders need PyYAML
 
-    config = parse_yaml(fill_constants(read_any_text(file, "settings"), constants or {}), str(file)) or {}
+    config = parse_yaml(fill_constants(read_text(file, "settings"), constants or {}), str(file)) or {}
     if not isinstance(config, dict):
         raise BadInput(f"{file} has {shorten(config)}; expected keys and values")
     return config
@@ -130,7 +130,7 @@ def _read_limits(folder: Path, config: dict[str, Any]) -> Row:
     seconds = limits.get("time_limit")
     for name, pattern in ((".timelimit", r"\S+"), ("domjudge-problem.ini", r"(?m)^timelimit\s*=\s*\S+")):
         if seconds is None and (folder / name).is_file():
-            setting = re.search(pattern, read_any_text(folder / name, "time limit"))
+            setting = re.search(pattern, read_text(folder / name, "time limit"))
             seconds = setting[0].rpartition("=")[2].strip(" '\"") if setting else None
     return {"time_limit_s": seconds, "memory_mb": limits.get("memory", _DEFAULT_MEMORY_MB)}
 

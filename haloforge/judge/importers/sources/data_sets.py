@@ -6,7 +6,6 @@ and lets no data set on the hub take rows from outside of its repository.
 
 from __future__ import annotations
 
-import io
 import logging
 import re
 import tempfile
@@ -154,7 +153,7 @@ def _stream_text_files(addresses: Iterable[str]) -> Iterator[Row]:
         path = Path(address.removeprefix(SCHEME))
         refuse = make_refusal(path)
         with fsspec.open(address, compression="infer", expand=False) as file:
-            values = read_text_rows(io.BufferedReader(file), path, "data set", refuse)
+            values = read_text_rows(file, path, "data set", refuse)
             yield from (row for _, row in check_rows(values, path, refuse))
 
 

@@ -7,29 +7,22 @@ interpret the fields. Rows are streamed, except that a JSON array, YAML and CSV 
 from __future__ import annotations
 
 import ast
-import io
+import itertools
 import json
 import logging
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import IO, Any, TypeVar
 
 from haloforge.core import MAX_NUMBER_DIGITS
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.escapes import format_json, quote_text
 from haloforge.core.records import HALF_CHARACTER
 from haloforge.core.secrecy import hide_secrets
-from haloforge.core.texts import (
-    check_unpacked_size,
-    decode_text,
-    decode_unicode,
-    detect_encoding,
-    make_encoding_error,
-    open_unpacked,
-    read_text,
-)
+from haloforge.core.texts import check_unpacked_size, decode_chunks, open_unpacked, read_text
 from haloforge.judge.importers.guesses.field_names import names_an_answer
 from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.importers.sources import sheets
@@ -48,7 +41,9 @@ MAX_ROW_NESTING = 100
 MAX_ROWS = 10_000_000
 """The most rows that a file may have."""
 PROGRESS_EVERY_S = 5.0
-_LINE_CHUNK_BYTES = 16 << 20
+_CHUNK_BYTES = 1 << 20
+_BLANKS = "\ufeff \t\r\n"
+"""Files that were joined have a byte order mark at each seam."""
 
 _TOO_DEEP_MESSAGE = f"lists and objects are nested more than {MAX_ROW_NESTING} levels deep"
 _NEXT_VALUE = re.compile(r"[^\s,\ufeff]")
@@ -142,26 +137,21 @@ def _read_any_rows(path: Path, what: str, on_bad: OnBad) -> Iterator[tuple[str, 
         yield from read_text_rows(file, path, what, on_bad)
 
 
-def read_text_rows(file: io.BufferedReader, path: Path, what: str, on_bad: OnBad) -> Iterator[tuple[str, Any]]:
+def read_text_rows(file: IO[bytes], path: Path, what: str, on_bad: OnBad) -> Iterator[tuple[str, Any]]:
     """Yield (place, value) from an open, unpacked file of JSON or CSV. `path` only names it."""
-    head = file.peek(1 << 12)
-    is_table = sheets.is_csv(path)
-    first_character = head.lstrip(b"\xef\xbb\xbf \t\r\n")[:1]
-    # UTF-8 JSON Lines can be streamed. Everything else is decoded whole.
-    if not is_table and first_character != b"[" and detect_encoding(head) in ("utf-8", "utf-8-sig"):
+    rest = decode_chunks(iter(partial(file.read, _CHUNK_BYTES), b""), what, path)
+    head = next(rest, "")
+    chunks = itertools.chain([head], rest)
+
+    if sheets.is_csv(path):
+        yield from _read_table("".join(chunks), path)
+    elif not _is_json_lines(head):
+        yield from _read_json_values("".join(chunks), path)
+    else:
         try:
-            yield from _read_json_lines(file, what, path, on_bad)
+            yield from _read_json_lines(_split_lines(chunks, path), on_bad)
         except MemoryError:
             raise BadInput(f"the {what} file {path} has a row that does not fit into memory; remove it") from None
-        return
-
-    text = decode_text(file.read(), what, path)
-    if is_table:
-        yield from _read_table(text, path)
-    elif text.lstrip()[:1] == "[":
-        yield from _read_json_values(text, path, 0)
-    else:
-        yield from _read_json_lines(io.BufferedReader(io.BytesIO(text.encode())), what, path, on_bad)
 
 
 # ---- JSON ------------------------------------------------------------------------------------------------
@@ -182,57 +172,51 @@ def _make_object(pairs: list[tuple[str, Any]]) -> Row:
 _decoder = json.JSONDecoder(object_pairs_hook=_make_object)
 
 
-def _read_json_lines(file: Any, what: str, path: Path, on_bad: OnBad) -> Iterator[tuple[str, Any]]:
-    line_number = 0
-    is_past_first_row = False
-    while data := _read_line(file, f"{path}, line {line_number + 1}"):
-        try:
-            line = decode_unicode(data).lstrip("\ufeff \t\r\n")
-        except UnicodeDecodeError as e:
-            raise make_encoding_error(data, line_number + 1, what, path) from e
-
-        parts = line.split("\r") if "\r" in line.rstrip() else [line]  # classic Mac OS ends lines with CR alone
-        for part in parts:
-            line_number += 1
-            if not part.strip():
-                continue
-            try:
-                yield f"line {line_number}", _parse_json(part)
-            except BadInput as e:
-                # The file may be pretty-printed JSON, and not JSON Lines.
-                if not is_past_first_row and _continues_on_next_line(e, part, file):
-                    yield from _read_json_values(part + decode_text(file.read(), what, path), path, line_number - 1)
-                    return
-                on_bad(f"line {line_number}", str(e))
-            is_past_first_row = True
-
-
-def _read_line(file: Any, place: str) -> bytes:
-    """Return the next line. Raises BadInput if it is too long, without keeping it in memory if the file can seek."""
-    chunks = []
-    size = 0
-    while chunk := file.readline(_LINE_CHUNK_BYTES):
-        size += len(chunk)
-        if size >= MAX_ROW_BYTES:
-            raise BadInput(f"{place} has more than {MAX_ROW_BYTES >> 30} GiB")
-        if size <= _LINE_CHUNK_BYTES or not file.seekable():
-            chunks.append(chunk)
-        if chunk.endswith(b"\n"):
-            break
-
-    if size > _LINE_CHUNK_BYTES and file.seekable():
-        file.seek(-size, io.SEEK_CUR)
-        chunks = [file.read(size)]
-    return b"".join(chunks)
-
-
-def _continues_on_next_line(error: BadInput, text: str, file: Any) -> bool:
-    """Return whether the first line begins a multi-line object: it ends early, and the next line is not a row."""
-    cause = error.__cause__
-    if not isinstance(cause, json.JSONDecodeError) or cause.pos < len(text.rstrip()):
+def _is_json_lines(head: str) -> bool:
+    """Whether a file that begins so has a row in each line, rather than a list, or objects of several lines."""
+    first_line, _, following = head.lstrip(_BLANKS).partition("\n")
+    if first_line.startswith("["):
         return False
-    following = file.peek(1 << 12).lstrip()
-    return bool(following) and not following.startswith(b"{")
+    if following.lstrip(_BLANKS)[:1] in ("", "{"):
+        return True
+
+    try:
+        _parse_json(first_line)
+    except BadInput as e:
+        ends_early = isinstance(e.__cause__, json.JSONDecodeError) and e.__cause__.pos >= len(first_line.rstrip())
+        return not ends_early
+    return True
+
+
+def _split_lines(chunks: Iterable[str], path: Path) -> Iterator[str]:
+    """Yield the lines of a text that comes in chunks. Raises BadInput as soon as one is too long."""
+    parts: list[str] = []
+    size = 0
+    number = 1
+    for chunk in chunks:
+        for index, part in enumerate(chunk.split("\n")):
+            if index:
+                yield "".join(parts)
+                parts, size = [], 0
+                number += 1
+
+            parts.append(part)
+            size += len(part)
+            if size >= MAX_ROW_BYTES:
+                raise BadInput(f"{path}, line {number} has more than {MAX_ROW_BYTES >> 30} GiB")
+    yield "".join(parts)
+
+
+def _read_json_lines(lines: Iterable[str], on_bad: OnBad) -> Iterator[tuple[str, Any]]:
+    # Classic Mac OS ends lines with CR alone.
+    texts = (text for line in lines for text in line.lstrip(_BLANKS).rstrip("\r").split("\r"))
+    for number, text in enumerate(texts, start=1):
+        if not text.strip():
+            continue
+        try:
+            yield f"line {number}", _parse_json(text)
+        except BadInput as e:
+            on_bad(f"line {number}", str(e))
 
 
 def _parse_json(text: str) -> Any:
@@ -252,8 +236,8 @@ def _explain_json_error(error: Exception) -> str:
     return _TOO_DEEP_MESSAGE if isinstance(error, RecursionError) else str(error)
 
 
-def _read_json_values(text: str, path: Path, line: int) -> Iterator[tuple[str, Any]]:
-    """Yield consecutive objects, and the elements of consecutive arrays. `line` counts the lines before the text."""
+def _read_json_values(text: str, path: Path) -> Iterator[tuple[str, Any]]:
+    """Yield consecutive objects, and the elements of consecutive arrays."""
     position = 0
     row_number = 0
     is_in_list = False
@@ -267,13 +251,13 @@ def _read_json_values(text: str, path: Path, line: int) -> Iterator[tuple[str, A
         try:
             value, end = _decoder.raw_decode(text, position)
         except (ValueError, RecursionError, BadInput) as e:
-            line += 1 + text.count("\n", 0, getattr(e, "pos", position))
+            line = 1 + text.count("\n", 0, getattr(e, "pos", position))
             raise BadInput(f"{path}, line {line}: {_explain_json_error(e)}") from e
         row_number += 1
         yield f"row {row_number}", _replace_lone_surrogates(value, text[position:end])
         position = end
     if is_in_list:
-        line += 1 + text.count("\n")
+        line = 1 + text.count("\n")
         raise BadInput(f"{path} ends inside of its list, at line {line}: it was cut off; fetch or save it again")
 
 

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.files import rename_if_absent, stop_on_write_error
-from haloforge.core.texts import decode_text, detect_encoding, open_unpacked
+from haloforge.core.texts import decode_text, open_unpacked
 from haloforge.judge import sandbox
 from haloforge.judge.kinds.sql import engines
 from haloforge.judge.sandbox.copies import SHARED_CACHE, find_closed_folder
@@ -248,10 +248,11 @@ def _run_script(path: Path) -> bytes:
     try:
         if len(data) > MAX_SCRIPT_BYTES:
             raise BadInput(f"the script {path} has more than {MAX_SCRIPT_BYTES >> 20} MiB; make an SQLite file of it")
-        script = decode_text(data, "database", path).encode(errors="replace")
+        script = decode_text(data, "database", path).encode()
         return _call(f"{INSIDE}:run_script", script, f"SQLite cannot run the script {path}")
     except BadInput:
-        engines.refuse_other_engine(data[: sandbox.MIB].decode(detect_encoding(data[:8]), "replace"), str(path))
+        # The signs of an engine are ASCII, which UTF-16 pads with zero bytes.
+        engines.refuse_other_engine(data[: sandbox.MIB].decode("latin-1").replace("\0", ""), str(path))
         raise
 
 

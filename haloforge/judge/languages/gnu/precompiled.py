@@ -16,7 +16,6 @@ Headers are precompiled only where that cannot change the source's meaning. buil
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import hashlib
 import json
 import logging
@@ -274,11 +273,14 @@ class PrecompiledHeaders:
         Args:
             waits: wait if another build of it is running. Otherwise False is returned at once.
         """
-        with open(known.folder / _SEEN, "rb") as lock:
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX if waits else fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                return False
+        from filelock import FileLock, Timeout
+
+        try:
+            lock = FileLock(known.folder / f"{_SEEN}.lock").acquire(blocking=waits)
+        except Timeout:
+            return False
+
+        with lock:
             if self._is_cached(known):
                 return True
 

@@ -8,7 +8,6 @@ Not supported: cgo, and the `go vet` checks that `go test` runs before the tests
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import re
@@ -101,9 +100,10 @@ def ensure_archives(go: str, folder: Path, packages: tuple[str, ...] = ("std",))
 
     `packages` are built along with their dependencies. Raises MissingTool.
     """
+    from filelock import FileLock
+
     folder.parent.mkdir(parents=True, exist_ok=True)
-    with open(f"{folder}.lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with FileLock(f"{folder}.lock"):
         if not folder.exists():
             with tempfile.TemporaryDirectory(dir=folder.parent) as temp_dir:
                 template = "{{if .Export}}{{.ImportPath}} {{.Export}}{{end}}"

@@ -44,15 +44,14 @@ FORMS = {
     "windows.jsonl": LINES.replace("\n", "\r\n\r\n").encode(),
     "mac.jsonl": LINES.replace("\n", "\r").encode(),
     "powershell.jsonl": LINES.encode("utf-16"),
-    "without-mark.jsonl": LINES.encode("utf-16-le"),
-    "big-endian.jsonl": LINES.encode("utf-16-be"),
-    "32.jsonl": LINES.encode("utf-32"),
+    "big-endian.jsonl": codecs.BOM_UTF16_BE + LINES.encode("utf-16-be"),
     "array.json": json.dumps(ROWS).encode(),
     "indented.json": json.dumps(ROWS, indent=2).encode("utf-16"),
     "objects.json": "\n".join(json.dumps(row, indent=2) for row in ROWS).encode(),
     "lists.json": "\n".join(json.dumps([row], indent=2) for row in ROWS).encode(),
     "list-and-object.json": f"{json.dumps(ROWS[:1])}{json.dumps(ROWS[1])}".encode(),
     "packed.jsonl.gz": gzip.compress(LINES.encode()),
+    "unpacked-by-a-browser.jsonl.gz": LINES.encode(),
     "packed.jsonl.xz": lzma.compress(LINES.encode()),
     "packed.jsonl.zst": pyarrow.compress(LINES.encode(), codec="zstd", asbytes=True),
     "table.csv": table().encode("utf-8-sig"),
@@ -100,17 +99,16 @@ def test_numbers_and_booleans_may_be_texts(tmp_path):
         (
             "a.jsonl",
             LINES.encode("cp1252", "replace"),
-            r"line 1.*looks like cp1252.*iconv -f CP1252 -t UTF-8 .*a\.jsonl",
+            r"a\.jsonl is not UTF-8 .line 1.*CSV UTF-8.*iconv -f CP1252 -t UTF-8 .*a\.jsonl",
         ),
-        ("a.jsonl", '{"prompt": "Выведи сумму двух чисел"}'.encode("cp1251"), "looks like cp1251"),
-        ("a.jsonl", '{"prompt": "二つの数を読み、その和を表示"}'.encode("shift-jis"), "looks like cp932"),
-        (
-            "a.jsonl",
-            '{"prompt": "Größe"}\n{"prompt": "ü'.encode() + b'\xfc"}',
-            "line 2.*although other characters of it",
-        ),
+        ("a.csv", "prompt\nВыведи сумму".encode("cp1251"), r"is not UTF-8 \(line 2\)"),
+        ("a.csv", table().encode("utf-32"), "is not UTF-8"),
+        ("a.csv", "prompt\nsum".encode("utf-16-le"), "is not UTF-8.*iconv -f UTF-16LE"),
+        ("a.jsonl", '{"prompt": "Größe"}\n{"prompt": "ü'.encode() + b'\xfc"}', r"is not UTF-8 \(line 2\)"),
+        ("a.jsonl", b'{"prompt": "\xed\xa0\xbd"}', "is not UTF-8"),
+        ("a.jsonl.zst", pyarrow.compress(LINES.encode(), codec="zstd", asbytes=True)[:-9], "damaged or cut off"),
         ("a.jsonl", b"\x89PNG\r\n\x1a\n\0\0", "is an image"),
-        ("a.jsonl", b"\x7fELF\2\1\xff\0\xfe" * 9, "looks like no text at all"),
+        ("a.jsonl", b"\x7fELF\2\1\xff\0\xfe" * 9, "is not UTF-8"),
         ("a.csv", b"PK\3\4....", "a spreadsheet.*save the sheet as CSV"),
         ("a.jsonl.gz", gzip.compress(LINES.encode() * 99)[:-20], "damaged or cut off"),
         ("a.parquet", b"PAR1....", "cannot read the parquet file"),
@@ -162,7 +160,7 @@ def test_a_file_that_unpacks_hugely_is_refused(tmp_path, monkeypatch, name):
 
 def test_a_file_that_exhausts_the_memory_is_named(tmp_path, monkeypatch):
     (tmp_path / "a.csv").write_text(table())
-    monkeypatch.setattr(files, "decode_text", lambda *_: bytes(1 << 60))
+    monkeypatch.setattr(files, "decode_chunks", lambda *_: bytes(1 << 60))
     with pytest.raises(BadInput, match=r"a\.csv does not fit into memory"):
         read_prompts(tmp_path / "a.csv")
 
@@ -197,7 +195,7 @@ def test_configs_are_read_in_the_same_encodings(tmp_path, encoding):
     (tmp_path / "run.yaml").write_bytes("prompts: Aufgaben-für-C.jsonl\r\nseed: 3\r\n".encode(encoding))
     assert schema.read_layer(tmp_path / "run.yaml").values == {"prompts": "Aufgaben-für-C.jsonl", "seed": 3}
     (tmp_path / "run.yaml").write_bytes("prompts: für.jsonl\n".encode("cp1252"))
-    with pytest.raises(BadInput, match=r"config .*run\.yaml is not UTF-8 .*looks like cp1252"):
+    with pytest.raises(BadInput, match=r"config .*run\.yaml is not UTF-8 .*iconv"):
         schema.read_layer(tmp_path / "run.yaml")
 
 
@@ -226,12 +224,12 @@ def test_a_field_that_another_overrides_is_named_once(tmp_path, caplog, more, re
     assert caplog.text.count(f"{read!r} is read, and {other!r} is not") == 1
 
 
-@pytest.mark.parametrize("pack", [bytes, gzip.compress])
-def test_a_line_may_be_longer_than_what_is_read_at_once_but_not_than_the_limit(tmp_path, monkeypatch, pack):
-    rows = [{"text": "x" * size} for size in (1, 4, 5, 70, 2)]
+@pytest.mark.parametrize(("pack", "encoding"), [(bytes, "utf-8"), (gzip.compress, "utf-8"), (bytes, "utf-16")])
+def test_a_line_may_be_longer_than_what_is_read_at_once_but_not_than_the_limit(tmp_path, monkeypatch, pack, encoding):
+    rows = [{"text": "ü😀" + "x" * size} for size in (1, 4, 5, 70, 2)]
     path = tmp_path / "rows.jsonl"
-    path.write_bytes(pack("\n".join(map(json.dumps, rows)).encode()))
-    monkeypatch.setattr("haloforge.judge.importers.sources.files._LINE_CHUNK_BYTES", 16)
+    path.write_bytes(pack("\n".join(json.dumps(row, ensure_ascii=False) for row in rows).encode(encoding)))
+    monkeypatch.setattr("haloforge.judge.importers.sources.files._CHUNK_BYTES", 16)
     assert [row for _, row in read_rows(path, "tasks")] == rows
 
     monkeypatch.setattr("haloforge.judge.importers.sources.files.MAX_ROW_BYTES", 64)

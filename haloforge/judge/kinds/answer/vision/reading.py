@@ -6,7 +6,6 @@ cached under HALOFORGE_HOME, so that each image is analysed once per machine.
 
 from __future__ import annotations
 
-import fcntl
 import json
 import re
 import threading
@@ -80,10 +79,12 @@ def find_with_cache(image: ImageFile, kind: str, look: Callable[[ImageFile], Ite
     Args:
         kind: the cache folder's name, made of the kind of result and the version of the tool.
     """
+    from filelock import FileLock
+
     file = paths.home() / "cache" / kind / image.digest[:2] / f"{image.digest}.json"
     file.parent.mkdir(parents=True, exist_ok=True)
-    with _lock, file.open("a+", encoding="utf-8") as cache_file:
-        fcntl.flock(cache_file, fcntl.LOCK_EX)  # verifiers in other processes wait instead of looking at the same image
+    # Verifiers in other processes wait instead of looking at the same image.
+    with _lock, FileLock(f"{file}.lock"), file.open("a+", encoding="utf-8") as cache_file:
         cache_file.seek(0)
         try:
             return tuple(json.loads(cache_file.read()))

@@ -19,7 +19,7 @@ from tests.support.paths import ROOT
 PARTS = {
     "judge": (
         *("languages", "profiles", "code_digest", "provenance"),
-        *("answers", "tasks", "sandbox", "verifiers", "tools", "verdicts", "judging", "judge"),
+        *("answers", "tasks", "sandbox", "workers", "verifiers", "tools", "verdicts", "judging", "judge"),
     ),
     "run": (
         "versions",

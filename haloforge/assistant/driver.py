@@ -19,9 +19,9 @@ from typing import Any
 
 from haloforge import config as schema
 from haloforge.assistant.bounds import find_config_inside, require_bounded_run, resolve_run_folder
-from haloforge.assistant.workers import Reply, build_module_command
+from haloforge.assistant.workers import Reply
 from haloforge.config import RaftConfig, ResolvedConfig
-from haloforge.core import paths
+from haloforge.core import leash, paths
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.files import FileLock, LockHeld, find_lock_holder, name_this_process
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
@@ -44,8 +44,14 @@ MAX_PLAN_CHARACTERS = 3000
 def launch_driver(resolved: ResolvedConfig[RaftConfig]) -> None:
     """Start the driver process, and return as soon as it holds its locks. Raises RunStopped if it cannot start."""
     pipe = subprocess.PIPE
-    command = build_module_command(__name__)
-    driver = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, start_new_session=True)
+    driver = subprocess.Popen(
+        [sys.executable, "-P", "-m", __name__],  # -P, so that no file of the working directory is imported
+        stdin=pipe,
+        stdout=pipe,
+        stderr=subprocess.STDOUT,
+        start_new_session=True,
+        env=leash.make_free_environment(),  # the run outlives the server
+    )
     assert driver.stdin is not None
     assert driver.stdout is not None
 

@@ -130,7 +130,7 @@ class Tools:
 
     @asynccontextmanager
     async def keep_workers(self, _: object) -> AsyncIterator[None]:
-        with closing(self._judges), closing(self._readers):
+        with closing(self._judges), closing(self._readers), closing(self._starters):
             yield
 
     def _find_task(self, id: str) -> Task | None:

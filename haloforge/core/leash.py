@@ -115,14 +115,18 @@ def hold_children() -> str:
     return token
 
 
+def make_free_environment() -> dict[str, str]:
+    """Return this process's environment without any leash, for a child that is meant to outlive it."""
+    return {name: value for name, value in os.environ.items() if not name.startswith(VARIABLE_PREFIX)}
+
+
 def kill_now(name: str, *, folders: tuple[str, ...] = ()) -> None:
     """Kill every other process with `name` in its environment and remove the folders. Returns when that is done."""
     _watch(name, 0, "at once", folders)
 
 
 def _watch(name: str, grace_s: float, when: str, folders: tuple[str, ...], spared: str = "") -> None:
-    environment = {k: v for k, v in os.environ.items() if not k.startswith(VARIABLE_PREFIX)}
     command = [sys.executable, "-I", "-S", "-c", _WATCH, str(os.getpid()), name, str(grace_s), when, spared, *folders]
-    with Popen(command, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL, env=environment) as watcher:
+    with Popen(command, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL, env=make_free_environment()) as watcher:
         assert watcher.stdout is not None
         watcher.stdout.readline()  # wait until the watcher is watching, or for "at once" until it has finished

@@ -251,8 +251,8 @@ def test_a_call_without_end_is_ended_with_its_process_and_the_next_is_answered()
         assert await workers.run(partial(abs, -1)) == 1
         with pytest.raises(RunStopped, match="has ended; call again"):
             await workers.run(partial(os._exit, 1))
-        with pytest.raises(RunStopped, match=r"no result within 0\.05 s"):
-            await Workers(1, 0.05).run(signal.pause)
+        with closing(Workers(1, 0.05)) as hasty, pytest.raises(RunStopped, match=r"no result within 0\.05 s"):
+            await hasty.run(signal.pause)
 
     with closing(Workers(1, 600)) as workers:
         asyncio.run(play(workers))

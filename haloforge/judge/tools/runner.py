@@ -7,6 +7,8 @@ from the reset to the end, so that killing it costs no other episode its state.
 from __future__ import annotations
 
 import asyncio
+import logging
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Protocol
 
@@ -17,10 +19,13 @@ from haloforge.core.records import Task, ToolCall
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.judge.tools.built_in import BuiltInTools
 from haloforge.judge.tools.definitions import ToolSettings
-from haloforge.judge.tools.pool import ProcessPool, Request
 from haloforge.judge.tools.results import ERROR, TIMEOUT, ToolResult, call_tool, report_failure
 from haloforge.judge.tools.worker import EnvironmentReport
-from haloforge.judge.verifiers.own_process import ChildProcess, ProcessFailed, ProcessTimedOut
+from haloforge.judge.verifiers import custom
+from haloforge.judge.workers.pool import Request, WorkerPool
+from haloforge.judge.workers.process import ProcessFailed, ProcessTimedOut, Worker
+
+log = logging.getLogger("haloforge")
 
 
 class Session(Protocol):
@@ -42,7 +47,9 @@ class ToolRunner:
     def __init__(self, settings: ToolSettings) -> None:
         self.settings = settings
         self.built_in = BuiltInTools(settings.limits)
-        self.processes = ProcessPool(settings)
+        start = ("start", settings, sys.path, custom.installed_code)
+        self.processes = WorkerPool("haloforge.judge.tools.worker", start, settings.processes)
+        self._has_named_leak = False
         self._sandbox_threads = ThreadPoolExecutor(count_cpus())
 
     def open(self, task: Task) -> Session:
@@ -52,6 +59,32 @@ class ToolRunner:
         tool = self.built_in.bind(call.name, task)
         result = await asyncio.get_running_loop().run_in_executor(self._sandbox_threads, call_tool, tool, call)
         return result.shorten(self.settings.max_result_characters)
+
+    async def take_process(self) -> Worker:
+        """Return a sound process, which the caller must give back. Raises RunStopped.
+
+        A process serves many episodes, so it is examined before each: one that has died or keeps growing is replaced.
+        """
+        while True:
+            try:
+                process = await self.processes.take_async()
+            except (ProcessFailed, HaloforgeError) as e:
+                raise RunStopped(f"a process for the tools did not start: {e}") from e
+
+            if await self._is_sound(process):
+                return process
+            self.processes.kill(process)
+
+    async def _is_sound(self, process: Worker) -> bool:
+        try:
+            is_leaking = await self.processes.call_async(process, ("is_leaking",), self.settings.timeout_s)
+        except ProcessFailed:
+            return False
+
+        if is_leaking and not self._has_named_leak:
+            self._has_named_leak = True
+            log.info("your tools hold ever more memory or open files, so their processes are renewed as they grow")
+        return not is_leaking
 
     def close(self) -> None:
         self.processes.close()
@@ -65,7 +98,7 @@ class _Session:
         self._settings = runner.settings
         self._pool = runner.processes
         self._task = task
-        self._process: ChildProcess | None = None
+        self._process: Worker | None = None
         """The process that holds the episode's environment."""
         self._history: list[tuple[Request, Any]] = []
         """The requests that have led to the environment's state, each with its reply."""
@@ -73,7 +106,7 @@ class _Session:
     async def reset(self) -> EnvironmentReport:
         if not self._settings.environment:
             return EnvironmentReport()
-        self._process = await self._pool.take()
+        self._process = await self._runner.take_process()
         try:
             return await self._run_method("reset", _make_row(self._task), self._task.is_scored)
         except ProcessFailed as e:
@@ -108,9 +141,9 @@ class _Session:
             self._process = None
 
     async def _ask_any_process(self, request: Request) -> Any:
-        process = await self._pool.take()
+        process = await self._runner.take_process()
         try:
-            return await self._pool.ask(process, request, self._settings.timeout_s)
+            return await self._pool.call_async(process, request, self._settings.timeout_s)
         finally:
             self._pool.give_back(process)
 
@@ -128,7 +161,7 @@ class _Session:
     async def _restore_environment(self) -> bool:
         """Repeat the episode's requests in another process. Return whether each gets the same reply as before."""
         await self.aclose()
-        self._process = await self._pool.take()
+        self._process = await self._runner.take_process()
         for request, reply in self._history:
             if await self._ask_own_process(request) != reply:
                 return False
@@ -136,7 +169,7 @@ class _Session:
 
     async def _ask_own_process(self, request: Request) -> Any:
         assert self._process is not None
-        return await self._pool.ask(self._process, request, self._settings.timeout_s)
+        return await self._pool.call_async(self._process, request, self._settings.timeout_s)
 
     async def _run_method(self, method: str, *arguments: Any) -> EnvironmentReport:
         """The model has not called this method of the environment, so its failure is nothing to tell the model.

@@ -21,7 +21,7 @@ from haloforge.judge.tools.parameters import Parameters
 from haloforge.judge.tools.results import ToolResult, call_tool
 from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.base import explain_error
-from haloforge.judge.verifiers.own_process import connect_to_parent
+from haloforge.judge.workers.serving import answer_requests
 
 MAX_ATTRIBUTE_CHARACTERS = 10_000
 """A longer attribute of an environment is not copied, because every sample stores the copy."""
@@ -101,15 +101,15 @@ def _make_plain(value: Any) -> Any:
 
 
 def serve(descriptor: int) -> None:
-    """Answer requests, each the name of a method of `_Worker` and its arguments, until the parent has no more."""
-    connection = connect_to_parent(descriptor)
+    """Answer requests, each the name of a method of `_Worker` and its arguments."""
     worker = _Worker()
-    with suppress(EOFError):
-        for method, *arguments in iter(connection.recv, None):
-            try:
-                reply = getattr(worker, method)(*arguments)
-            except HaloforgeError as e:
-                reply = e
-            except (Exception, SystemExit) as e:
-                reply = RunStopped(explain_error(e))
-            connection.send(reply)
+
+    def answer(method: str, *arguments: Any) -> Any:
+        try:
+            return getattr(worker, method)(*arguments)
+        except HaloforgeError:
+            raise
+        except (Exception, SystemExit) as e:
+            raise RunStopped(explain_error(e)) from e
+
+    answer_requests(descriptor, answer, "tools")

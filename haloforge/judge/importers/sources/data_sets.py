@@ -17,6 +17,8 @@ from typing import Any
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.hub import translate_hub_errors
 from haloforge.judge.importers.guesses.plain import convert_types
+from haloforge.judge.importers.sources import hub_layouts
+from haloforge.judge.importers.sources.features import name_labels
 from haloforge.judge.importers.sources.files import Row, check_rows, is_data_file, make_refusal, read_text_rows
 from haloforge.judge.importers.sources.hub_names import SCHEME, HubName
 
@@ -114,6 +116,10 @@ def stream_hub_rows(name: HubName, advice: str) -> Generator[Row, None, None]:
     datasets = _import_datasets(name.repo)
     address = f"{SCHEME}datasets/{name.repo}"
     with _explain_errors(name.repo), translate_hub_errors(name.repo, "data set", advice), _explain_absence(name):
+        if hub_layouts.has_script(name):
+            yield from _stream_named_files(datasets, name)
+            return
+
         selection = _select_files(datasets, address, name)
         builder = datasets.load_dataset_builder(address, revision=name.commit, **selection)
 
@@ -121,10 +127,20 @@ def stream_hub_rows(name: HubName, advice: str) -> Generator[Row, None, None]:
         split = _choose_split(name.repo, splits, name.split, "choose one with :split=NAME")
 
         files = builder.config.data_files[split]
+        hub_layouts.warn_if_partial(name, files)
         if _are_plain_text(builder, files, bool(name.limit)):
             yield from _stream_text_files(files)
         else:
             yield from _stream_split(builder, split, bool(name.limit))
+
+
+def _stream_named_files(datasets: Any, name: HubName) -> Iterator[Row]:
+    for address in hub_layouts.find_named_files(name):
+        if address.endswith(".parquet"):
+            builder = datasets.load_dataset_builder("parquet", data_files=address)
+            yield from _stream_split(builder, DEFAULT_SPLIT, bool(name.limit))
+        else:
+            yield from _stream_text_files([address])
 
 
 def _are_plain_text(builder: Any, addresses: Sequence[str], is_limited: bool) -> bool:
@@ -176,20 +192,32 @@ def _stream_split(builder: Any, split: str, is_limited: bool) -> Iterator[Row]:
         yield {name: cell or None for name, cell in row.items()} if has_text_cells else row
 
 
-def _select_files(datasets: Any, address: str, name: HubName) -> dict[str, str]:
+def _select_files(datasets: Any, address: str, name: HubName) -> dict[str, Any]:
     """Return the arguments with which `datasets` reads the subset or the path that the name selects."""
+    from huggingface_hub import HfFileSystem
+
     if name.path and name.subset:
         raise BadInput(f"both {name.path} and :subset={name.subset} select files of {name.repo}; leave one out")
     if name.path:
-        is_folder = "." not in Path(name.path).name and "*" not in name.path
+        is_folder = HfFileSystem().isdir(f"{hub_layouts.locate_root(name)}/{name.path}")
         return {"data_dir" if is_folder else "data_files": name.path}
 
+    if name.revision == hub_layouts.PARQUET_BRANCH:
+        files = hub_layouts.list_parquet_copy(name)
+        default = min(files) if len(files) == 1 else "default" if "default" in files else None
+        return {"data_files": dict(files[_choose_subset(name, files, default)])}
+
     subsets = datasets.get_dataset_config_names(address, revision=name.commit)
-    subset = name.subset or datasets.get_dataset_default_config_name(address, revision=name.commit)
-    if subset not in subsets:
+    default = None if name.subset else datasets.get_dataset_default_config_name(address, revision=name.commit)
+    return {"name": _choose_subset(name, subsets, default)}
+
+
+def _choose_subset(name: HubName, subsets: Collection[str], default: str | None) -> str:
+    subset = name.subset or default
+    if subset is None or subset not in subsets:
         problem = f"no subset {subset!r}" if subset else "several subsets"
         raise BadInput(f"{name.repo} has {problem}; choose one with :subset=NAME: {_list_names(subsets)}")
-    return {"name": subset}
+    return subset
 
 
 def _choose_split(source: object, splits: Collection[str], wanted: str, advice: str) -> str:
@@ -210,9 +238,10 @@ def _list_names(names: Collection[str]) -> str:
 def _iterate(rows: Any) -> Iterator[Row]:
     """Yield the rows of a Dataset or an IterableDataset in JSON's types, with images as the bytes of their files."""
     _keep_media_encoded(rows.info.features)
+    features = rows.info.features.to_dict() if rows.info.features else {}
     with closing(iter(rows)) as iterator:
         for row in iterator:
-            yield _embed_remote_files(convert_types(row))
+            yield _embed_remote_files(name_labels(convert_types(row), features))
 
 
 def _keep_media_encoded(feature: Any) -> None:
@@ -274,10 +303,7 @@ def _explain_errors(source: object, advice: str = "") -> Iterator[None]:
         raise
     except Exception as e:
         if "scripts are no longer supported" in str(e):
-            raise BadInput(
-                f"{source} is made by a script, and haloforge runs none. Name its data files, or on the hub its "
-                "Parquet copy, if there is one: OWNER/NAME@refs/convert/parquet"
-            ) from e
+            raise BadInput(f"{source} is made by a script, and haloforge runs none. Name its data files") from e
         raise BadInput("; ".join(filter(None, (f"cannot read {source}: {_quote(e)}", advice)))) from e
 
 

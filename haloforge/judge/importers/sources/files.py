@@ -26,6 +26,7 @@ from haloforge.core.texts import check_unpacked_size, decode_chunks, open_unpack
 from haloforge.judge.importers.guesses.field_names import names_an_answer
 from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.importers.sources import sheets
+from haloforge.judge.importers.sources.features import name_labels, parse_json_columns, read_features
 
 _log = logging.getLogger(__name__)
 _Item = TypeVar("_Item")
@@ -353,11 +354,12 @@ def _read_parquet(path: Path, what: str) -> Iterator[tuple[str, Any]]:
         with pyarrow.parquet.ParquetFile(path) as file:
             groups = map(file.metadata.row_group, range(file.num_row_groups))
             check_unpacked_size(sum(group.total_byte_size for group in groups), what, path)
+            features = read_features(file.schema_arrow.metadata)
             for batch in file.iter_batches(batch_size=16):
                 for row in batch.to_pylist(maps_as_pydicts="lossy"):
                     row_number += 1
-                    yield f"row {row_number}", convert_types(row)
-    except (pyarrow.ArrowException, OSError) as e:
+                    yield f"row {row_number}", name_labels(parse_json_columns(convert_types(row), features), features)
+    except (pyarrow.ArrowException, OSError, ValueError) as e:
         raise BadInput(f"cannot read the parquet file {path}: {str(e).splitlines()[0]}; fetch it again") from e
 
 

@@ -17,6 +17,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.jobs.preparation.commits import pin_data_sets
 from haloforge.judge.importers.conversations import read_sft_rows
+from haloforge.judge.importers.sources.files import read_rows
 from haloforge.judge.importers.sources.sources import find_source, pin_commit, unpin_if_outdated
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.rewards.rows import load_rows
@@ -64,7 +65,16 @@ REPOSITORIES = {
         "hard/extra-0.parquet": as_parquet(make_rows("f")),
     },
     "lab/plain.v2": {"rows.jsonl": as_jsonl(make_rows("g", "h"))},
-    "lab/scripted": {"scripted.py": b"open('has-run', 'w')", "rows.jsonl": as_jsonl(make_rows("i"))},
+    "lab/scripted": {
+        "scripted.py": b"open('has-run', 'w')",
+        "rows.jsonl": as_jsonl(make_rows("i")),
+        "rows2.parquet": as_parquet(make_rows("j")),
+    },
+    "lab/converted": {
+        "all/train/0000.parquet": as_parquet(make_rows("k", "l")),
+        "all/test/0000.parquet": as_parquet(make_rows("m")),
+        "easy/partial-train/0000.parquet": as_parquet(make_rows("k")),
+    },
     "lab/damaged": {"train.parquet": b"PAR1 cut off"},
     "lab/gated": None,
 }
@@ -98,6 +108,9 @@ def call(process, tmp_path):
         ("hf://datasets/lab/places/easy:split=test", "d"),
         ("hf://datasets/lab/places/hard/test-0.parquet", "e"),
         ("hf://datasets/lab/places@main/*/test-*.parquet", "de"),
+        ("hf://datasets/lab/scripted/rows*", "ij"),
+        ("lab/converted@refs/convert/parquet:subset=all", "kl"),
+        ("lab/converted@refs/convert/parquet:subset=all:split=test", "m"),
     ],
 )
 def test_a_name_selects_its_rows(call, name, ids):
@@ -115,7 +128,8 @@ def test_a_name_selects_its_rows(call, name, ids):
         ("hf://lab/places", "expected hf://datasets/OWNER/NAME"),
         ("lab/gated", "accept its terms"),
         ("lab/damaged", "cannot read lab/damaged"),
-        ("lab/scripted", "is made by a script, and haloforge runs none"),
+        ("lab/scripted", "haloforge runs none.*such as hf://datasets/lab/scripted/rows.jsonl"),
+        ("lab/converted@refs/convert/parquet", "several subsets; choose one with :subset=NAME: all, easy"),
         ("dtaa/train", "'dtaa/train' not found as a path in .* there is no data set at"),
     ],
 )
@@ -134,6 +148,26 @@ def test_values_arrive_as_they_are_written(call, server, file):
         contents[file] = "\n".join(map(";".join, [rows[0], *(row.values() for row in rows)])).encode()
     server.push("lab/values", {file: contents[file]})
     assert call(find_source, "lab/values", "rows").read_bytes() == as_jsonl(rows)
+
+
+def test_a_split_of_which_the_hub_has_converted_only_the_start_is_named(call):
+    name = "lab/converted@refs/convert/parquet:subset=easy"
+    code, said = call(run_command, "data", "stats", name)
+    assert (code, "has only the first rows" in " ".join(said.split())) == (0, True), said
+
+
+def test_labels_and_json_arrive_alike_from_the_hub_and_from_a_file(call, server, tmp_path):
+    label = {"_type": "ClassLabel", "names": ["no", "yes"]}
+    features = {"answer": label, "level": label, "turns": {"_type": "List", "feature": {"_type": "Json"}}}
+    turns = pyarrow.ListArray.from_arrays([0, 1, 1], pyarrow.array(['{"a": 1}'], pyarrow.json_()))
+    table = pyarrow.table({"answer": [1, -1], "level": [0, 1], "turns": turns})
+    table = table.replace_schema_metadata({"huggingface": json.dumps({"info": {"features": features}})})
+    pyarrow.parquet.write_table(table, file := tmp_path / "train.parquet")
+    server.push("lab/labels", {file.name: file.read_bytes()})
+
+    expected = [{"answer": "yes", "level": 0, "turns": [{"a": 1}]}, {"answer": None, "level": 1, "turns": []}]
+    for source in (file, call(find_source, "lab/labels", "rows")):
+        assert [row for _, row in read_rows(source, "rows")] == expected
 
 
 def test_a_data_set_cannot_take_its_rows_from_a_file_of_this_machine(call, server, tmp_path):

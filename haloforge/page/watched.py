@@ -14,7 +14,7 @@ import yaml
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.launch import format_command
-from haloforge.core.secrecy import hide_secrets
+from haloforge.core.secrecy import hide_secrets, note_secrets
 from haloforge.page.following import Stamp, read_stamp
 from haloforge.page.samples import MAX_SAMPLES, SampleIndex
 from haloforge.page.summary import summarise_run
@@ -121,6 +121,7 @@ class WatchedRun:
             self._status = read_status(self.folder, count_rows=False)
             self.statistics = statistics = self._status.statistics
             config = RunFolder(self.folder).read_config() or {}
+            note_secrets(config)  # a secret that is not sealed may also be in the run's warnings
             self.summary = summarise_run(statistics, config, self.samples)
             self.edition += 1
             self._last_stamps = (stamps, self.samples.get_held_out_stamps(self.summary["measured"]))

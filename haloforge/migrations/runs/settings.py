@@ -8,7 +8,6 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.sealing import seal_secrets
-from haloforge.core.secrecy import note_secrets
 from haloforge.migrations.format import Files, Record
 from haloforge.migrations.settings import upgrade_stored_settings
 
@@ -64,10 +63,8 @@ def upgrade_config(files: Files) -> Record:
     if not isinstance(stored, dict):
         raise BadInput(f"{files.folder / CONFIG_FILE} is not the settings of a haloforge run; move it away")
 
-    # The first releases stored secrets as they were, here and in their logs. They are sealed when the run goes on.
-    note_secrets(stored)
     config = _upgrade_settings(stored)
-    for name in (SPARE_CONFIG_FILE, CONFIG_FILE):
+    for name in filter(files.exists, (SPARE_CONFIG_FILE, CONFIG_FILE)):
         files.write(name, format_yaml(config))
     return _flatten(config)
 

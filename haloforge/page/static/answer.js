@@ -30,7 +30,7 @@ export function makeAnswer(texts, solved, { facts, beside = texts }) {
 
 export function makeTests({ hasChecks }, { cases = [], case_count: count = 0, parts = [] }) {
   const lacksTests = hasChecks !== false && count === 0 && parts.length === 0;
-  if (lacksTests) return make("p", { class: "soft" }, "The run's folder does not have the tests of this task.");
+  if (lacksTests) return make("p", { class: "soft" }, "The run's excerpts do not have the tests of this task.");
   const makeRow = (tag, texts) =>
     make(
       "tr",

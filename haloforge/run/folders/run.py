@@ -170,6 +170,7 @@ class RunFolder(OutputFolder):
         return Checkpoint(kept[-1]["cycle"], kept[-1].get("kept_update")) if kept else Checkpoint(0)
 
     def save(self) -> None:
+        assert not self.files.changes, "only `open` may store a migration"
         self.write_json(STATISTICS_FILE, self.statistics)
 
     def save_seconds(self, sheet: TimeSheet) -> None:

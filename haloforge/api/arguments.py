@@ -24,9 +24,9 @@ from haloforge.config import ConfigLayer, RaftConfig, ResolvedConfig, SftConfig
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import format_json_line, stop_on_write_error, write_text
 from haloforge.judge.importers.guesses.plain import convert_types, drop_table_nulls
+from haloforge.judge.importers.guesses.sql import is_sql_row
 from haloforge.judge.importers.sources.sources import name_source
 from haloforge.judge.kinds.sql.engines import refuse_address
-from haloforge.judge.kinds.sql.rows import is_sql_row
 from haloforge.judge.verifiers import Verifier
 from haloforge.judge.verifiers.pickled import (
     CLASS_NAME,

@@ -14,13 +14,13 @@ from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
 from haloforge.judge.importers.conversations import parse_sft_row
 from haloforge.judge.importers.folders.layouts import has_tasks, read_folder
+from haloforge.judge.importers.guesses.sql import is_sql_row, rebase_database
 from haloforge.judge.importers.shapes import find_set_format, report_sets
 from haloforge.judge.importers.shapes.image_questions import gather_images
 from haloforge.judge.importers.sources.files import PlacedRow, Row
 from haloforge.judge.importers.sources.sources import find_base_folder, find_source, read_source_rows
 from haloforge.judge.kinds.project.keys import hide_project_keys
 from haloforge.judge.kinds.project.places import rebase_project
-from haloforge.judge.kinds.sql.rows import is_sql_row, rebase_database
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.image_files import parse_images, rebase_paths
 from haloforge.judge.tasks.prompts import add_solution, parse_prompt, parse_task
@@ -93,18 +93,10 @@ def write_selections(
 
 def _format_lines(path: Path, rows: Iterable[Row], folder: Path) -> Iterator[str]:
     for row in rows:
-        rebased = rebase_paths(_name_images(row), folder, path)
+        rebased = rebase_paths(gather_images(row), folder, path)
         rebased = rebase_project(hide_project_keys(rebased, folder), folder, path)
         rebased = rebase_database(rebased, folder, path)
         yield format_json_line(rebased)
-
-
-def _name_images(row: Row) -> Row:
-    """Return `row` with its images under `image` or `images`."""
-    changes = gather_images(row)
-    if not changes:
-        return row
-    return {key: value for key, value in {**row, **changes}.items() if value is not None}
 
 
 def extract_question(row: Row, folder: Path = Path()) -> str:
@@ -119,7 +111,7 @@ def extract_question(row: Row, folder: Path = Path()) -> str:
 
 
 def _list_questions(row: Row, folder: Path) -> list[str]:
-    if images := parse_images(_name_images(row), folder):
+    if images := parse_images(gather_images(row), folder):
         return [Task("", "", images=images).subject]
     with contextlib.suppress(BadInput):  # SFT rows may name a database that is not on this machine
         if is_sql_row(row):

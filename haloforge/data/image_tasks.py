@@ -15,6 +15,7 @@ from haloforge.core.files import write_text
 from haloforge.core.records import Task
 from haloforge.data.prepare import tasks
 from haloforge.data.sets import SETS
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.shapes import find_set_format, translate_row
 from haloforge.judge.importers.sources.files import is_data_file
 from haloforge.judge.importers.sources.sources import (
@@ -60,7 +61,7 @@ def _require_images(file: Path) -> None:
     folder = find_base_folder(file)
     for place, row in read_source_rows(file, "prompts"):
         try:
-            if not parse_images(translate_row(row, find_set_format(row)), folder):
+            if not parse_images(translate_row(row, find_set_format(row), FieldRecord(), {}), folder):
                 raise BadInput('the row names no image; expected "image": the path of a file')
         except BadInput as e:
             raise BadInput(f"{file}, {place}: {e}") from e

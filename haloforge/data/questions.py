@@ -18,12 +18,12 @@ from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.core.texts import read_text
 from haloforge.judge.importers.guesses.fields import read_name
+from haloforge.judge.importers.guesses.sql import KIND, QUERY_FIELDS
 from haloforge.judge.importers.sources import sheets
 from haloforge.judge.importers.sources.files import PlacedRow, Row
 from haloforge.judge.importers.sources.sources import read_source_rows
 from haloforge.judge.kinds.sql.databases import store_database
 from haloforge.judge.kinds.sql.prompting import add_hint, choose_tables
-from haloforge.judge.kinds.sql.rows import KIND, QUERY_FIELDS
 from haloforge.judge.kinds.sql.text import mask
 from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.tasks.prompts import parse_prompt

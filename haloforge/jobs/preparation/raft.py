@@ -24,7 +24,7 @@ from haloforge.jobs.preparation.initial_tasks import InitialTasks
 from haloforge.jobs.preparation.lengths import check_lengths, fit_answer_length
 from haloforge.jobs.preparation.memory import require_raft_memory
 from haloforge.jobs.preparation.own_verifier import try_own_verifier
-from haloforge.jobs.preparation.prompt_language import RenderedPrompt, add_language_hint
+from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.references import ReferenceAnswers, collect_references
 from haloforge.jobs.preparation.replay import make_replay_examples, read_replay_rows
 from haloforge.jobs.preparation.run_store import RunInputs, digest_sources, read_inputs, store_inputs
@@ -50,6 +50,7 @@ from haloforge.jobs.preparation.unfit_tasks import Earlier, drop_unfit_tasks
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.bad_rows import BadRows
+from haloforge.judge.tasks.hints import add_language_hint
 from haloforge.judge.tasks.prompts import format_placeless_row, name_function
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.judge.verifiers import check_ready, get_verifier, kind_of

@@ -16,9 +16,10 @@ from haloforge.core.records import Task, Turn
 from haloforge.judge.answers.extract import find_fenced_blocks, parse_language
 from haloforge.judge.answers.turns import shows_thought
 from haloforge.judge.importers.guesses.messages import parse_turns, split_tool_turns
+from haloforge.judge.importers.guesses.questions import split_reference
 from haloforge.judge.importers.sources.sources import find_source, read_source_rows
 from haloforge.judge.kinds.project.places import write_reference_answer
-from haloforge.judge.tasks.prompts import add_solution, split_reference
+from haloforge.judge.tasks.prompts import add_solution
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.rendering import load_tokenizer, render_example, render_task

@@ -12,7 +12,7 @@ from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.demo.folder import DemoStart
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
-from haloforge.jobs.preparation.prompt_language import describe_missing_hints
+from haloforge.jobs.preparation.prompt_language import describe_unnamed_functions
 from haloforge.jobs.preparation.raft import PreparedRun
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
@@ -147,7 +147,6 @@ def _is_only_parsed(config: RaftConfig, task: Task) -> bool:
 
 def warn_of_missing_hints(config: RaftConfig, prepared: PreparedRun) -> None:
     """Warn if the prompts leave out something that the model must know. The demo's base was trained to know it."""
-    if not isinstance(prepared.start, DemoStart):
-        system_prompt = config.generation.system_prompt
-        for warning in describe_missing_hints(prepared.every_task, prepared.languages, system_prompt):
-            log.warning("%s", warning)
+    warning = describe_unnamed_functions(prepared.every_task, config.generation.system_prompt)
+    if warning and not isinstance(prepared.start, DemoStart):
+        log.warning("%s", warning)

@@ -20,7 +20,8 @@ from typing import TYPE_CHECKING, Any
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
-from haloforge.core.records import METRICS, ImageFile, Solution, Task
+from haloforge.core.records import METRICS, ImageFile
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses import fields
 from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 
@@ -57,11 +58,11 @@ def parse_images(row: Row, folder: Path) -> tuple[ImageFile, ...]:
     return tuple(_parse_image(image, folder, f"image {number}") for number, image in enumerate(values, start=1))
 
 
-def parse_solution(row: Row) -> Solution | None:
-    """Parse the expected answers about the row's images; None if the row has tests instead. Raises BadInput."""
+def import_answers(row: Row, record: FieldRecord) -> Row:
+    """Import the expected answers about the row's images; none if the row has tests instead. Raises BadInput."""
     name = fields.read_first_field(row, ("answers", "answer"))
     if name is None:
-        return None
+        return {}
     answers = _texts(row, name)
     if not answers:
         raise BadInput(f"{name} is {shorten(row[name])}; expected a text, or a list of texts that are all right")
@@ -69,19 +70,12 @@ def parse_solution(row: Row) -> Solution | None:
     metric = fields.read_text_field(row, "metric") or "exact"
     if metric not in METRICS:
         raise BadInput(f"metric is {metric!r}; choose one of {', '.join(METRICS)}")
-    return Solution(answers, metric, _texts(row, "picture_texts") if row.get("picture_texts") is not None else None)
 
-
-def format_image_fields(task: Task) -> Row:
-    """Return the fields that `parse_images` and `parse_solution` read back."""
-    row: Row = {}
-    if task.images:
-        row["images"] = [{"path": image.path, "digest": image.digest} for image in task.images]
-    if task.solution:
-        row |= {"answers": list(task.solution.answers), "metric": task.solution.metric}
-        if task.solution.shows is not None:
-            row["picture_texts"] = list(task.solution.shows)
-    return row
+    record.keep(name, "metric", "picture_texts")
+    own = {"answers": list(answers), "metric": metric}
+    if row.get("picture_texts") is not None:
+        own["picture_texts"] = list(_texts(row, "picture_texts"))
+    return own
 
 
 def rebase_paths(row: Row, folder: Path, file: Path) -> Row:

@@ -29,10 +29,10 @@ from haloforge.judge.importers.guesses.fields import read_first_field
 from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
 )
+from haloforge.judge.importers.guesses.sql import is_sql_row
 from haloforge.judge.importers.shapes import find_set_format, report_sets
 from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.importers.sources.sources import fetch_if_on_hub, find_base_folder, read_source_rows
-from haloforge.judge.kinds.sql.rows import is_sql_row
 from haloforge.judge.tasks.prompts import (
     EVALUATION_KEY,
     format_prompt_row,

@@ -8,9 +8,10 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import TESTS_KINDS, Case, Checker
+from haloforge.core.records import TESTS_KINDS
 from haloforge.judge.answers.detect import detect_main_language, parse_language
 from haloforge.judge.answers.lexing import explain_syntax_error, parse_python
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses import fields
 from haloforge.judge.importers.guesses.further_tests import add_further_tests
 from haloforge.judge.importers.guesses.stated_output import find_stated_output
@@ -30,8 +31,8 @@ def find_empty_field(row: Row) -> str:
     return "" if says_no_tests(row) else find_unfilled_field(row)
 
 
-def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
-    """Return the fields of a Task that say how an answer is checked.
+def import_checks(row: Row, read: tuple[str, ...], record: FieldRecord) -> Row:
+    """Return the fields of haloforge's own row that say how an answer is checked.
 
     Args:
         read: the names of the fields that haloforge reads. Any other field may hold tests that would be overlooked.
@@ -49,54 +50,64 @@ def parse_checks(row: Row, read: tuple[str, ...]) -> dict[str, Any]:
     kind = _detect_tests_kind(row, tests, read)
     if kind in ("compile_only", "project", "line_repair"):
         return {"tests_kind": kind}
-    tests = add_further_tests(row, read, tests, kind)
+    if kind not in _KINDS_WITH_TESTS:
+        raise BadInput(f"tests_kind is {kind!r}, but the row lacks what that kind needs (docs/reference/tasks.md)")
+
+    tests = add_further_tests(row, read, tests, kind, record)
     if kind == "files":
-        return {"tests_kind": kind, **_parse_project(row), "tests_output": _parse_tests_output(row, "")}
+        record.keep("files", "code_path", "cmd")
+        return {"tests_kind": kind, **_parse_project(row), **_parse_tests_output(row, "", record)}
+
+    record.note("tests", *test_fields)
     if kind == "stdio":
         if not isinstance(tests, list):
             raise BadInput(f"tests is {shorten(tests)}; expected a list of cases")
-        return {"tests_kind": kind, "cases": _parse_cases(row, tests)}
+        return {"tests_kind": kind, "tests": _parse_cases(row, tests, record)}
 
     test_code = _parse_test_code(row, tests, kind)
-    tests_output = _parse_tests_output(row, test_code)
-    return {"tests_kind": kind, "tests": test_code, "tests_output": tests_output, **_parse_included_files(row)}
+    tests_output = _parse_tests_output(row, test_code, record)
+    return {"tests_kind": kind, "tests": test_code, **tests_output, **_parse_included_files(row, record)}
 
 
-def _parse_cases(row: Row, tests: list[Any]) -> tuple[Case, ...]:
+def _parse_cases(row: Row, tests: list[Any], record: FieldRecord) -> list[Row]:
     """Read the cases of `tests`, and one more if the row itself states an output that none of them has."""
-    cases = tuple(parse_case(case, index) for index, case in enumerate(tests, 1))
-    output = find_stated_output(row)
-    outputs = [case.expected_stdout for case in cases]
+    cases = [import_case(case, index) for index, case in enumerate(tests, 1)]
+    record.unread_inside |= {f"tests.{key}": None for case in tests for key in case if key not in CASE_FIELDS}
+
+    output = find_stated_output(row, record=record)
+    outputs = [case["output"] for case in cases]
     if output is None or output.split() in [text.split() for text in (*outputs, "\n".join(outputs))]:
         return cases
 
-    own_case = parse_case({name: row.get(name) for name in INPUT_NAMES} | {"output": output}, len(cases) + 1)
-    if not own_case.stdin and any(case.stdin for case in cases):
+    record.note("tests", *INPUT_NAMES)
+    own_case = import_case({name: row.get(name) for name in INPUT_NAMES} | {"output": output}, len(cases) + 1)
+    if not own_case["input"] and any(case["input"] for case in cases):
         raise BadInput(
             f"the row expects the output {shorten(output)}, but has no input for it; move it into a case of "
             '"tests", or remove it'
         )
-    return (*cases, own_case)
+    return [*cases, own_case]
 
 
-def _parse_tests_output(row: Row, test_code: str) -> str | None:
-    """Return what the test code must print, or None. Raises BadInput."""
-    output = find_stated_output(row, test_code)
+def _parse_tests_output(row: Row, test_code: str, record: FieldRecord) -> Row:
+    """Return the field with what the test code must print, if the row says so. Raises BadInput."""
+    output = find_stated_output(row, test_code, record)
     input_name = next((name for name in INPUT_NAMES if row.get(name)), "")
     if output is not None and input_name:
         raise BadInput(
             f"the row has test code, and also {input_name} and an expected output, but test code gets no input; "
             f'remove {input_name}, or write "tests" as a list of cases'
         )
-    return output
+    return {} if output is None else {"expected_output": output}
 
 
-def _parse_included_files(row: Row) -> dict[str, Any]:
+def _parse_included_files(row: Row, record: FieldRecord) -> Row:
     """Read the files that C or C++ tests may include, and the name by which they include the answer."""
     if not _has_c_tests(row):
         return {}
-    code_path = fields.read_text_field(row, "code_path") or None
-    return {"files": _parse_files(row, code_path), "code_path": code_path}
+    record.keep("files", "code_path")
+    code_path = fields.read_text_field(row, "code_path")
+    return {"files": _parse_files(row, code_path)} | ({"code_path": code_path} if code_path else {})
 
 
 def _has_c_tests(row: Row) -> bool:
@@ -168,6 +179,7 @@ _KIND_DESCRIPTIONS = {
     "go_test": "a Go test file with a package line and Test functions",
     "append_go_test": "Go Test functions without a package line",
 }
+_KINDS_WITH_TESTS = ("stdio", "files", *_MATCHES_KIND)
 _FOREIGN_FRAMEWORK = re.compile(
     r"\b(?:boost/test|cppunit|CppUTest|criterion(?=/)|NUnit|Xunit|Microsoft\.VisualStudio\.TestTools)\b"
 )
@@ -245,7 +257,7 @@ def _parse_files(row: Row, code_path: str | None) -> dict[str, str]:
     return dict(files)
 
 
-def parse_checker(row: Row) -> Checker | None:
+def import_checker(row: Row) -> Row | None:
     """Parse the row's checker, the program that decides whether an output is right. Raises BadInput."""
     value = row.get("checker")
     if value is None:
@@ -258,10 +270,10 @@ def parse_checker(row: Row) -> Checker | None:
     if parse_language(value["language"]) is None:
         raise BadInput(f"checker: language is {shorten(value['language'])}, which haloforge does not know")
     full_score = fields.read_positive_field(dict(value), "full_score", float)
-    return Checker(value["language"], value["code"], value["protocol"], full_score)
+    return {name: value[name] for name in ("language", "code", "protocol")} | {"full_score": full_score}
 
 
-def parse_case(case: Any, index: int) -> Case:
+def import_case(case: Any, index: int) -> Row:
     """Parse one stdin/stdout test case. `index` counts from 1 and is for the message of BadInput."""
     if not isinstance(case, Mapping):
         raise BadInput(f"test {index} is {shorten(case)}; expected an object with input and output")
@@ -270,7 +282,7 @@ def parse_case(case: Any, index: int) -> Case:
             f"test {index} has {unsupported}, but a program only gets standard input, and must exit with 0; remove it"
         )
 
-    input_and_output = []
+    input_and_output = {}
     for names in (INPUT_NAMES, OUTPUT_NAMES):
         present = [name for name in names if case.get(name) is not None]
         if not present and names is OUTPUT_NAMES:  # a program may need no input
@@ -286,5 +298,5 @@ def parse_case(case: Any, index: int) -> Case:
             value = str(value)
         if not isinstance(value, str):
             raise BadInput(f"test {index}: {present[0]} is {shorten(value)}; expected a text")
-        input_and_output.append(value)
-    return Case(*input_and_output)
+        input_and_output[names[0]] = value
+    return input_and_output

@@ -11,6 +11,8 @@ OWN_FIELDS = (
     "few_shot", "help", "graded_as", "other_references",
 )  # fmt: skip
 """The fields of haloforge's own row format."""
+EVALUATION_KEY = "evaluation_only"
+"""The key that marks a row as not for training."""
 _NAMES_AN_ANSWER = re.compile(
     r"(?:(?:correct|right|true|gold|golden|gt|ref|reference|final|expected|target|short)_)?"
     r"(?:answers?|ans|labels?|targets?)|answer_(?:key|text|value)|(?:correct|expected|final)_(?:result|value|option)"

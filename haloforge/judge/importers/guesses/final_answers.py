@@ -9,11 +9,12 @@ from functools import cache
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import MATH, Solution
+from haloforge.core.records import MATH
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.answers.final_answer import find_final_answer, list_boxes
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses import fields
-from haloforge.judge.importers.guesses.gym_rows import has_gym_scorer, parse_gym_solution
+from haloforge.judge.importers.guesses.gym_rows import has_gym_scorer, import_gym_answers
 from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 
 _log = logging.getLogger(__name__)
@@ -60,7 +61,7 @@ def find_answer_field(row: Row) -> str:
     """Return the field with the row's expected answer; "" if the row is a task for a program."""
     kind = row.get("tests_kind")
     has_code_fields = any(row.get(name) for name in _CODE_TASK_FIELDS)
-    if kind not in (None, "", "answers") or has_code_fields or _names_language(row):
+    if kind != "answers" and (kind or has_code_fields or _names_language(row)):
         return ""
 
     if has_gym_scorer(row):  # it may have no expected answer, or one that looks like code
@@ -98,10 +99,13 @@ def _has_value(row: Row, name: str) -> bool:
     return row.get(name) not in (None, "", [])
 
 
-def parse_solution(row: Row, name: str, question: str = "") -> Solution:
-    """Parse the expected answer. Raises BadInput, also for a placeholder like N/A, or an ambiguous value like 2,5."""
+def import_answers(row: Row, name: str, question: str, record: FieldRecord) -> Row:
+    """Import the expected answer. Raises BadInput, also for a placeholder like N/A, or an ambiguous value like 2,5."""
+    record.note("answers" if name == "answers" else "answer", name)
+    record.keep("metric")
     if has_gym_scorer(row):
-        return parse_gym_solution(row, name)
+        record.note("scorer", "metadata")
+        return import_gym_answers(row, name)
 
     value = row[name]
     if name != "answers":
@@ -124,7 +128,7 @@ def parse_solution(row: Row, name: str, question: str = "") -> Solution:
             )
         if _DECIMAL_COMMA.fullmatch(answer) and "\\boxed" not in str(row[name]):
             _check_comma(name, answer, question, is_list=bool(metric) or bool(_ASKS_FOR_LIST.search(question)))
-    return Solution(answers, MATH)
+    return {"answers": list(answers), "metric": MATH}
 
 
 def _check_comma(name: str, value: str, question: str, is_list: bool) -> None:

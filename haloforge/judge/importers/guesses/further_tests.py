@@ -11,6 +11,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.judge.answers.lexing import is_python
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.sources.files import Row, parse_structure
 
 _HIDDEN_TESTS = re.compile(r"(?:hidden|private|secret|extra|additional)_?(?:unit_?)?tests?(?:_?cases|_list)?", re.I)
@@ -26,7 +27,7 @@ _CHECK = re.compile(r"\bassert\w*[ (!.]|\bexpect\(")
 _CASE_KEYS = {"input", "inputs", "stdin"}
 
 
-def add_further_tests(row: Row, read: tuple[str, ...], tests: Any, kind: str) -> Any:
+def add_further_tests(row: Row, read: tuple[str, ...], tests: Any, kind: str, record: FieldRecord) -> Any:
     """Return `tests` with the Python asserts of the row's other fields.
 
     Args:
@@ -40,6 +41,7 @@ def add_further_tests(row: Row, read: tuple[str, ...], tests: Any, kind: str) ->
         if name in read or not value or not holds_tests(name, value):
             continue
 
+        record.note("tests", name)
         new_tests = _list_new_tests(value, tests)
         if not new_tests:
             continue

@@ -47,14 +47,13 @@ def has_gym_scorer(row: Row) -> bool:
     return isinstance(metadata, Mapping) and str(metadata.get("source_dataset")) in SCORED_KINDS
 
 
-def parse_gym_solution(row: Row, answer_field: str) -> GymSolution:
+def import_gym_answers(row: Row, answer_field: str) -> Row:
     """Read the expected answer as it stands, since the scorer may parse it."""
     value = row.get(answer_field)
     answers = value if answer_field == "answers" and isinstance(value, list) else ["" if value is None else value]
     metadata = parse_structure(row["metadata"])
-    return GymSolution(
-        answers=tuple(str(answer).strip() for answer in answers),
-        metric=MATH,
-        kind=metadata["source_dataset"],
-        metadata=json.dumps(metadata, default=str),
-    )
+    return {
+        "answers": [str(answer).strip() for answer in answers],
+        "metric": MATH,
+        "scorer": {"kind": metadata["source_dataset"], "metadata": json.dumps(metadata, default=str)},
+    }

@@ -16,17 +16,11 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.judge.importers.guesses import checks
 from haloforge.judge.importers.guesses.field_names import OWN_FIELDS
-from haloforge.judge.importers.guesses.final_answers import find_answer_field
 from haloforge.judge.importers.sources.files import Row
 
 _log = logging.getLogger(__name__)
 
 _ANSWER_FIELDS = ("code", "completion", "prompt_id")
-_OVERRIDING_KEYS = (
-    ("reference", "canonical_solution"), ("answer", "final_answer"), ("prompt", "system"),
-    ("prompt", "system_prompt"),
-)  # fmt: skip
-"""Pairs of keys of which only the first is read, although a user may expect the second to be read too."""
 _COMPARING_FIELDS = ("compare", "validator_flags", "checker")
 MIN_KEY_LIKENESS = 0.86
 """The similarity (difflib's ratio) from which an unknown key counts as a misspelling: about one letter in six."""
@@ -102,7 +96,7 @@ def _list_cases(row: Mapping[str, Any]) -> list[Mapping[str, Any]]:
 
 
 class UnknownKeys:
-    """Warns of keys that look like misspellings of known ones, or that another key overrides, once for each."""
+    """Warns of keys that look like misspellings of known ones, once for each."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -112,13 +106,6 @@ class UnknownKeys:
         """Check `unread`, the row's unused keys, and the keys of its test cases."""
         self._warn(place, unread, (*OWN_FIELDS, *_ANSWER_FIELDS))
         self._warn(place, chain.from_iterable(_list_cases(row)), checks.CASE_FIELDS)
-
-        for read, other in _OVERRIDING_KEYS:
-            is_overridden = row.get(read) and row.get(other) and row[read] != row[other]
-            is_overridden = is_overridden and find_answer_field(dict(row)) != other
-            if is_overridden and (other, read) not in self._seen:
-                self._seen.add((other, read))
-                _log.warning("%s, %s and any like it: %r is read, and %r is not", self._path, place, read, other)
 
     def _warn(self, place: str, keys: Iterable[str], known: Sequence[str]) -> None:
         for key in keys:

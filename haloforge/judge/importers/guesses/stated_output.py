@@ -6,6 +6,7 @@ import re
 
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.field_names import to_snake_case
 from haloforge.judge.importers.sources.files import Row, shorten
 
@@ -16,7 +17,7 @@ _IS_CODE = re.compile(r"```|\b(?:def|fn|func|function|lambda|return)\b|=>|[;{]\s
 _PRINTS = re.compile(r"\b(?:[fF]?print\w*|Print\w*|f?puts|putchar|cout|stdout|console\.log|Console\.Write\w*)\b")
 
 
-def find_stated_output(row: Row, test_code: str = "") -> str | None:
+def find_stated_output(row: Row, test_code: str = "", record: FieldRecord | None = None) -> str | None:
     """Return the output that the row expects besides its tests, or None. Raises BadInput.
 
     Args:
@@ -26,6 +27,8 @@ def find_stated_output(row: Row, test_code: str = "") -> str | None:
     if len(set(stated.values())) > 1:
         names = " and ".join(map(quote_text, stated))
         raise BadInput(f"the row has {names} with different values, but both mean the expected output; remove one")
+    if record:
+        record.note("expected_output", *stated)
     return next(iter(stated.values()), None)
 
 

@@ -17,10 +17,10 @@ from pkgutil import resolve_name
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Origin
 from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.checks import says_no_tests
-from haloforge.judge.importers.guesses.fields import read_bool_field
+from haloforge.judge.importers.guesses.fields import read_bool_field, read_first_field
 from haloforge.judge.importers.guesses.messages import is_conversation
 from haloforge.judge.importers.shapes import cases, functions, image_questions, image_sets
 from haloforge.judge.importers.shapes.common import add_starter, drop_fields, has_fields, parse_limits, read_text_field
@@ -40,7 +40,7 @@ _SOLUTION_LANGUAGES = {3: "python", 2: "cpp", "PYTHON3": "python", "CPP": "cpp"}
 class RowFormat:
     name: str
     matches: Callable[[Row], bool]
-    translate: Callable[[Row], Row]
+    translate: Callable[[Row, FieldRecord], Row]
     """Returns the new and changed fields of a row. A value of None removes the field."""
 
     def is_measured(self, row: Row) -> bool:
@@ -55,12 +55,22 @@ def find_set_format(row: Row) -> RowFormat | None:
     return next((shape for shape in ROW_FORMATS if shape.matches(row)), None)
 
 
-def find_origin(row: Row, shape: RowFormat | None) -> Origin:
-    """Return the row's Origin, which is empty if the row belongs to no public dataset."""
+def find_origin(row: Row, shape: RowFormat | None, record: FieldRecord) -> Row:
+    """Return the fields of the row's Origin. It has none if the row belongs to no public dataset."""
     if shape is None:
-        return Origin()
-    starter = functions.find_mbpp_head(row) if shape.name == "MBPP" else ""
-    return Origin(shape.name, shape.is_measured(row), "", starter, *find_solution(get_profile(shape.name), row))
+        return {}
+
+    profile = get_profile(shape.name)
+    solution, solution_language = find_solution(profile, row)
+    if solution:
+        record.note("solution to learn from", profile.solutions)
+    return {
+        "set_name": shape.name,
+        "is_measured": shape.is_measured(row),
+        "starter": functions.find_mbpp_head(row) if shape.name == "MBPP" else "",
+        "solution": solution,
+        "solution_language": solution_language,
+    }
 
 
 def report_sets(path: Path, names: Counter[str]) -> None:
@@ -81,8 +91,11 @@ def report_sets(path: Path, names: Counter[str]) -> None:
         )
 
 
-def translate_row(row: Row, shape: RowFormat | None) -> Row:
+def translate_row(row: Row, shape: RowFormat | None, record: FieldRecord, mapped: Row) -> Row:
     """Translate a row of this format, or of none, into haloforge's own fields.
+
+    Args:
+        mapped: the fields that the user's mapping of columns has set. No format overrules them.
 
     Raises:
         BadInput: the row matches a known dataset, but is malformed or cannot be checked.
@@ -91,12 +104,20 @@ def translate_row(row: Row, shape: RowFormat | None) -> Row:
         shape = next((form for form in _TEST_FORMATS if form.matches(row)), None)
     if shape:
         try:
-            row = {**row, **shape.translate(row)}
+            changes = shape.translate(_drop_other_questions(row, shape) if "prompt" in mapped else row, record)
         except (KeyError, TypeError, AttributeError, IndexError, ValueError) as e:
             reason = f"{e} is missing" if isinstance(e, KeyError) else f"one of {', '.join(row)} has another form ({e})"
             raise BadInput(f"the row looks like {shape.name}, but cannot be read as such: {reason}") from e
-        row = {key: value for key, value in row.items() if value is not None}
-    return _add_question(image_questions.read_question(_parse_structures(row)))
+
+        # A format may still add starter code to a mapped prompt, or rewrite mapped tests.
+        kept = {name: value for name, value in mapped.items() if name not in ("prompt", "tests")}
+        row = {key: value for key, value in (row | changes | kept).items() if value is not None}
+    return _add_question(image_questions.read_question(_parse_structures(row), record), record)
+
+
+def _drop_other_questions(row: Row, shape: RowFormat) -> Row:
+    other_questions = set(get_profile(shape.name).question) - {"prompt"}
+    return row | drop_fields(*(path.partition(".")[0] for path in other_questions))
 
 
 _STRUCTURED_FIELDS = ("tests", "test_cases", "files", "checker", "messages", "prompt")
@@ -114,13 +135,14 @@ _QUESTION_FIELDS = ("messages", "question", "problem", "Problem", "instruction",
 """The fields in which other datasets hold the prompt."""
 
 
-def _add_question(row: Row) -> Row:
+def _add_question(row: Row, record: FieldRecord) -> Row:
     """Return `row` with its question under `prompt`."""
     if row.get("prompt") or row.get("text"):
         return row
     name = next((name for name in _QUESTION_FIELDS if row.get(name)), None)
     if name is None:
         return row
+    record.move("prompt", name)
     other_fields = {key: value for key, value in row.items() if key != name}
     return other_fields | {"prompt": row[name]}
 
@@ -143,7 +165,8 @@ def _has_cases_as_columns(row: Row) -> bool:
     return row.get("tests") is None and cases.has_cases(row)
 
 
-def _read_foreign_tests(row: Row) -> Row:
+def _read_foreign_tests(row: Row, record: FieldRecord) -> Row:
+    record.move("tests", "tests" if row.get("tests") else "test_cases")
     tests = row.get("tests") or row.get("test_cases")
     return drop_fields("test_cases") | cases.parse_checks(tests, "tests", starter=str(row.get("prompt") or ""))
 
@@ -176,7 +199,7 @@ def is_of_set(profile: Profile, row: Row) -> bool:
     return False
 
 
-def translate_set_row(profile: Profile, row: Row) -> Row:
+def translate_set_row(profile: Profile, row: Row, record: FieldRecord) -> Row:
     """Return the new and changed fields of a dataset's row; None removes a field.
 
     The row's own settings take priority over the profile's.
@@ -189,26 +212,35 @@ def translate_set_row(profile: Profile, row: Row) -> Row:
     dropped_columns = [path.partition(".")[0] for path in consumed_fields if path and path != "code"]
     changes = drop_fields(*dropped_columns)
 
-    ids = [row[name] for name in ("id", *profile.id) if row.get(name) is not None]
-    question = next(filter(None, (read_path(row, path) for path in profile.question)), None)
+    id_field = read_first_field(row, ("id", *profile.id))
+    question_path = next((path for path in profile.question if read_path(row, path)), "")
+    question = read_path(row, question_path) or None
+    record.note("id", id_field or "id")
+    record.note("prompt", question_path.partition(".")[0])
+    if row.get(profile.reference):
+        record.move("reference", profile.reference)
     changes |= {
         "prompt": question,
         "graded_as": row.get("graded_as") or profile.name,
-        "id": ids[0] if ids else None,
+        "id": row[id_field] if id_field else None,
         "language": row.get("language") or profile.language,
         "reference": row.get(profile.reference) or row.get("reference"),
     }
 
     if profile.tests:
         starter = read_text_field(row, "starter_code")
+        record.note("prompt", "starter_code")
+        record.move("tests", *(path.partition(".")[0] for path in profile.tests))
         changes |= _read_tests(profile, row, starter or str(question)) | drop_fields("starter_code")
         if not profile.time_limit_s:  # a profile's own limit replaces the row's
-            changes |= parse_limits(row)
+            changes |= parse_limits(row, record)
         changes["prompt"] = add_starter(question, starter) if isinstance(question, str) else question
     if profile.time_limit_s and "time_limit_s" not in row:
         changes["time_limit_s"] = profile.time_limit_s
     if profile.reader:
-        changes |= resolve_name(f"{__name__}.{profile.reader}")({**row, "prompt": question})
+        changes |= resolve_name(f"{__name__}.{profile.reader}")({**row, "prompt": question}, record)
+    if changes["prompt"]:
+        record.move("prompt")
     return changes
 
 

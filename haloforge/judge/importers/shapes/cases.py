@@ -13,6 +13,7 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.core.records import MATH
 from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.final_answers import read_ground_truth
 from haloforge.judge.importers.shapes.common import drop_fields, join_lines, read_text_field
 from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
@@ -229,7 +230,7 @@ def _wrap_non_finite(value: Any) -> Any:
     return _NonFiniteFloat(value) if isinstance(value, float) and not math.isfinite(value) else value
 
 
-def codeforces(row: Row) -> Row:
+def codeforces(row: Row, record: FieldRecord) -> Row:
     """Read a row of open-r1's Codeforces: a question in sections, and a checker if several answers are right."""
     if (row.get("input_mode") or "stdio") != "stdio":
         raise BadInput(
@@ -245,12 +246,14 @@ def codeforces(row: Row) -> Row:
 
     question = row["prompt"]
     if not question:
+        record.note("prompt", "title", "description", "examples", *_SECTIONS)
         question = "\n\n".join(part.strip() for part in parts if part)
     if isinstance(question, str):
         question = question.strip()
 
     checker = row.get("checker")
     if row.get("generated_checker"):
+        record.move("checker", "generated_checker")
         checker = {"language": "python", "code": row["generated_checker"], "protocol": "open-r1"}
     return {"prompt": question, "checker": checker}
 
@@ -258,12 +261,13 @@ def codeforces(row: Row) -> Row:
 _SECTIONS = {"input_format": "Input", "output_format": "Output", "note": "Note"}
 
 
-def read_reward_model(row: Row) -> Row:
+def read_reward_model(row: Row, record: FieldRecord) -> Row:
     """Read a verl row whose `data_source` has no profile. Its ground_truth is read only if it is a final answer."""
     reward_model = parse_structure(row["reward_model"])
     if isinstance(reward_model, Mapping) and row.get("ability") != "code":
         answers = read_ground_truth(reward_model.get("ground_truth"), str(row.get("prompt")))
         if answers:
+            record.move("answers", "reward_model")
             return {"reward_model": None, "answers": list(answers), "metric": MATH}
 
     known_sources = PROFILES["Eurus"].where["data_source"].replace("|", ", ")
@@ -274,18 +278,20 @@ def read_reward_model(row: Row) -> Row:
     )
 
 
-def cases_in_the_row(row: Row) -> Row:
+def cases_in_the_row(row: Row, record: FieldRecord) -> Row:
     """Read a case from the row itself (input or stdin, and an expected output), or its lists of inputs and outputs."""
     list_fields = _find_list_fields(row)
     if list_fields:
         inputs, outputs = (parse_structure(row[name]) for name in list_fields)
         label = " and ".join(list_fields)
         tests = parse_checks({"inputs": inputs, "outputs": outputs}, label, starter=str(row.get("prompt")))
+        record.move("tests", *list_fields)
         return {**drop_fields(*list_fields), **tests}
 
     input_field = next((name for name in ("input", "stdin") if row.get(name) is not None), "")
     output_field = next(name for name in EXPECTED_OUTPUT_KEYS if row.get(name) is not None)
     case = {"input": row.get(input_field, ""), "output": row[output_field]}
+    record.move("tests", input_field, output_field)
     return {**drop_fields(input_field, output_field), **_format_stdio_cases([case])}
 
 

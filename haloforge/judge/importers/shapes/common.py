@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from haloforge.core.records import MIN_CPU_S
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses import fields
 from haloforge.judge.importers.sources.files import Row
 
@@ -40,10 +41,11 @@ _UNITS = {"ms": 1e-3, "mil": 1e-3, "min": 60, "k": 1 / 1024, "g": 1024, "b": 1 /
 """Maps a unit's prefix to its size in seconds or MB. Any other unit counts as 1."""
 
 
-def parse_limits(row: Row) -> Row:
+def parse_limits(row: Row, record: FieldRecord) -> Row:
     """Parse the limits of contest datasets: time ("2 seconds", "500 ms", 2.0), memory ("256 megabytes", "1.5 GB")."""
     changes: Row = {}
     if row.get("memory_limit_bytes") and "memory_mb" not in row:
+        record.note("memory_mb", "memory_limit_bytes")
         changes |= {"memory_mb": max(1, int(row["memory_limit_bytes"]) // 1_000_000), "memory_limit_bytes": None}
 
     for source_field, target_field in (("time_limit", "time_limit_s"), ("memory_limit", "memory_mb")):
@@ -55,6 +57,7 @@ def parse_limits(row: Row) -> Row:
             number, unit = quantity.groups()
             unit_size = next((size for prefix, size in _UNITS.items() if unit.startswith(prefix)), 1)
             value = float(number) * unit_size
+            record.note(target_field, source_field)
             changes |= {
                 target_field: max(value, MIN_CPU_S) if target_field == "time_limit_s" else max(1, int(value)),
                 source_field: None,

@@ -7,6 +7,7 @@ import re
 from typing import Any
 
 from haloforge.core.errors import BadInput
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.shapes.common import drop_fields, read_text_field
 from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 
@@ -65,7 +66,7 @@ _compare_with_solution({name})
 """
 
 
-def read_task(row: Row) -> Row:
+def read_task(row: Row, record: FieldRecord) -> Row:
     """Read {prompt, entry_point, canonical_solution, base_input, plus_input, atol}, and `test` or `assertion`."""
     name = read_text_field(row, "entry_point")
     body = read_text_field(row, "canonical_solution")
@@ -87,6 +88,7 @@ def read_task(row: Row) -> Row:
             normalizer = ""
 
         has_signature = re.search(rf"^def\s+{name}\b", body, re.M)
+        record.move("tests", *_INPUT_FIELDS, "atol")
         tests = _COMPARISON.format(
             name=name,
             solution=body if has_signature else read_text_field(row, "prompt") + body,
@@ -95,6 +97,8 @@ def read_task(row: Row) -> Row:
             tolerance=float(row.get("atol") or 1e-6),
             seen=normalizer,
         )
+    else:
+        record.move("tests", "test" if row.get("test") else "assertion")
 
     dropped_fields = drop_fields(*_INPUT_FIELDS, "test", "assertion", "atol", "contract")
     return {**dropped_fields, "tests": tests, "tests_kind": "python"}

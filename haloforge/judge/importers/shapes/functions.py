@@ -9,6 +9,7 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.judge.answers.detect import detect_language, detect_main_language, parse_language
 from haloforge.judge.answers.lexing import parse_python
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.shapes.common import add_starter, drop_fields, join_lines, read_text_field
 from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 from haloforge.judge.languages import LANGUAGES
@@ -64,9 +65,10 @@ func (a assertions) InDelta(want, got interface{}, delta float64, _ ...interface
 """The parts of testify that HumanEval-X uses, written in standard Go."""
 
 
-def read_test_code(row: Row) -> Row:
+def read_test_code(row: Row, record: FieldRecord) -> Row:
     """Read a row of HumanEval, HumanEval+ or BigCodeBench, or of a set that has their fields in another language."""
     tests = row["test"]
+    record.move("tests", "test")
     language = None if row.get("language") else _find_other_language(row)
     if language:
         return {"test": None, "tests": tests, "language": language}
@@ -86,8 +88,11 @@ def _find_other_language(row: Row) -> str | None:
     return None if language == "python" else language
 
 
-def leetcode(row: Row) -> Row:
+def leetcode(row: Row, record: FieldRecord) -> Row:
     """LeetCodeDataset: {query, prompt, test, entry_point: "Solution().name"}; `prompt` is code that the tests need."""
+    record.became["prompt"] = "tests"
+    record.move("prompt", "query")
+    record.move("tests", "test", "entry_point")
     return {
         **drop_fields("test", "query", "starter_code", "problem_description", "input_output", "entry_point"),
         "prompt": read_text_field(row, "query"),
@@ -100,7 +105,7 @@ def leetcode(row: Row) -> Row:
 _HUMANEVAL_X_FIELDS = {name: language.humaneval_x for name, language in LANGUAGES.items() if language.humaneval_x}
 
 
-def human_eval_x(row: Row) -> Row:
+def human_eval_x(row: Row, record: FieldRecord) -> Row:
     """Read a row of HumanEval-X or HumanEvalPack, whose task_id names the language ("CPP/0")."""
     language = parse_language(str(row["task_id"]).partition("/")[0])
     if language not in _HUMANEVAL_X_FIELDS:
@@ -109,7 +114,9 @@ def human_eval_x(row: Row) -> Row:
         )
 
     tests = row["test"]
+    record.move("tests", "test")
     if _HUMANEVAL_X_FIELDS[language]["tests_kind"] == "go_test":
+        record.note("tests", "test_setup")
         setup = row.get("test_setup") or "package main\n"
         tests = adapt_go_test(setup + "\n" + tests)
     if language == "cpp" and not re.search(r"#\s*undef\s+NDEBUG", tests):  # NDEBUG would turn the asserts off
@@ -124,7 +131,7 @@ def human_eval_x(row: Row) -> Row:
     }
 
 
-def mbpp(row: Row) -> Row:
+def mbpp(row: Row, record: FieldRecord) -> Row:
     """MBPP: {text or prompt, test_list, test_setup_code or test_imports, code}; MBPP+ has a larger `test` besides."""
     setup = row.get("test_setup_code") or "\n".join(_list(row.get("test_imports")))
     statements = _list(row["test_list"])
@@ -143,6 +150,10 @@ def mbpp(row: Row) -> Row:
     if row_tests not in tests:
         tests = row_tests if tests in row_tests else f"{tests}\n{row_tests}"
 
+    record.note("prompt", "text")
+    record.move(
+        "tests", "test_list", "test", "tests", "test_setup_code" if row.get("test_setup_code") else "test_imports"
+    )
     return {
         **drop_fields("test_list", "test", "test_setup_code", "test_imports", "challenge_test_list", "text"),
         "prompt": row.get("text") or row.get("prompt"),
@@ -190,7 +201,7 @@ _MBXP_EXAMPLE = r"[ \t]*(?://+|\*) >+ .*\n[ \t]*(?://+|\*(?!/)) .*\n"
 """Matches an example in a comment: a line with a call, and a line with its result."""
 
 
-def mbxp(row: Row) -> Row:
+def mbxp(row: Row, record: FieldRecord) -> Row:
     """MBXP and Multilingual HumanEval: HumanEval's fields, and the language of `test`.
 
     MBXP's prompts show all three tests, so an answer could pass by repeating them. Only the first is kept.
@@ -202,6 +213,7 @@ def mbxp(row: Row) -> Row:
     prompt = row["prompt"]
     if _MBXP_ID.fullmatch(str(row.get("task_id"))):
         prompt = re.sub(f"({_MBXP_EXAMPLE})(?:{_MBXP_EXAMPLE})+", r"\1", prompt, count=1)
+    record.move("tests", "test")
     return {"test": None, "tests": row["test"], "prompt": prompt}
 
 
@@ -217,7 +229,7 @@ _MULTIPL_E_FIELDS = {name: language.multipl_e for name, language in LANGUAGES.it
 _CSHARP_CHECK = '    static void Check(bool ok) { if (!ok) throw new System.Exception("assertion failed"); }\n'
 
 
-def multipl_e(row: Row) -> Row:
+def multipl_e(row: Row, record: FieldRecord) -> Row:
     """Read a MultiPL-E row, and drop the brace with which its tests close the prompt's function."""
     declared = row.get("language") or str(row.get("name", "")).rpartition("_")[2]
     language = parse_language(declared)
@@ -225,6 +237,7 @@ def multipl_e(row: Row) -> Row:
         raise BadInput(f"language is {declared!r}; from MultiPL-E only {', '.join(_MULTIPL_E_FIELDS)} are supported")
 
     tests = row["tests"]
+    record.keep("tests")
     if _MULTIPL_E_FIELDS[language]["tests_kind"] == "append_main":
         tests = re.sub(r"\A\s*\}[ \t]*\n?", "", tests)
     if language == "csharp" and "Debug.Assert(" in tests:  # does nothing in a program built without DEBUG
@@ -238,10 +251,12 @@ def _list(value: Any) -> list[Any]:
     return parsed if isinstance(parsed, list) else []
 
 
-def kod_code(row: Row) -> Row:
+def kod_code(row: Row, record: FieldRecord) -> Row:
     """KodCode: {question, test, test_info, solution}, where `test` is a pytest module that imports `solution`."""
     declarations = [function.get("function_declaration") for function in _list(row.get("test_info"))]
     starter = "\n".join(str(declaration) for declaration in declarations if declaration)
+    record.note("prompt", "test_info")
+    record.move("files", "test")
     return {
         **drop_fields("test", "test_info"),
         "prompt": add_starter(row["prompt"], starter) if isinstance(row["prompt"], str) else row["prompt"],

@@ -9,6 +9,7 @@ from string import ascii_uppercase
 from typing import Any
 
 from haloforge.core.errors import BadInput
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.fields import read_first_field
 from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
@@ -35,10 +36,10 @@ _IMAGE_PLACEHOLDER = re.compile(
 """Matches the image placeholders of several models, and captures the number in one such as `<image 2>`."""
 
 
-def read_question(row: Row) -> Row:
+def read_question(row: Row, record: FieldRecord) -> Row:
     """Move the row's images, question and right answers into haloforge's fields. A row without images is unchanged."""
-    for step in (gather_images, _take_answer, _take_solution, _show_options):
-        changes = step(row)
+    for step in (_gather_images, _take_answer, _take_solution, _show_options):
+        changes = step(row, record)
         if changes:
             row = {key: value for key, value in {**row, **changes}.items() if value is not None}
         if not _has_images(row) or row.get("tests"):
@@ -46,11 +47,17 @@ def read_question(row: Row) -> Row:
     return row
 
 
+def gather_images(row: Row) -> Row:
+    """Return the row with its images under `image` or `images`."""
+    changes = _gather_images(row, FieldRecord())
+    return {key: value for key, value in (row | changes).items() if value is not None} if changes else row
+
+
 def _has_images(row: Row) -> bool:
     return bool(row.get("image") or row.get("images"))
 
 
-def gather_images(row: Row) -> Row:
+def _gather_images(row: Row, record: FieldRecord) -> Row:
     """Collect images from numbered fields (MMMU), from fields of other names, or from the parts of messages."""
     images = []
     if "image_1" in row:
@@ -68,11 +75,13 @@ def gather_images(row: Row) -> Row:
     if _has_images(row):
         return changes
     if images:
+        record.move("images", *_NUMBERED_IMAGE_FIELDS)
         return {**changes, "image": None, "images": images}
 
     # The `datasets` package calls this field `file_name`.
     file_field = read_first_field(row, ("file_name", "image_path"))
     if file_field and read_first_field(row, _ANSWER_FIELDS) and is_image_name(str(row[file_field])):
+        record.move("images", file_field)
         return {"image": row[file_field], file_field: None}
     return {}
 
@@ -96,12 +105,13 @@ def _locate_image(part: Mapping[str, Any]) -> Any:
     return location.removeprefix("file://") if isinstance(location, str) else location
 
 
-def _take_answer(row: Row) -> Row:
+def _take_answer(row: Row, record: FieldRecord) -> Row:
     """Split a conversation of a question and its answer, as in LLaVA, into `prompt` and `answer`."""
     name = read_first_field(row, CONVERSATION_FIELDS)
     if not name or row.get("prompt") or not is_conversation(row[name]):
         return {}
 
+    record.move("prompt", name)
     *earlier, last = parse_turns(row[name], name)
     if last.role != "assistant":
         return {name: None, "prompt": row[name]}
@@ -118,7 +128,7 @@ def _take_answer(row: Row) -> Row:
     return changes
 
 
-def _take_solution(row: Row) -> Row:
+def _take_solution(row: Row, record: FieldRecord) -> Row:
     """Take the right answer from `solution`, where VLM-R1 and similar datasets have it, usually between tags."""
     if read_first_field(row, _ANSWER_FIELDS) or not isinstance(row.get("solution"), str | int | float):
         return {}
@@ -128,10 +138,11 @@ def _take_solution(row: Row) -> Row:
     value = (tagged[1] if tagged else solution).strip()
     if "\n" in value:
         raise BadInput('solution has several lines; the right answer alone belongs into "answers"')
+    record.move("answer", "solution")
     return {"solution": None, "answer": value}
 
 
-def _show_options(row: Row) -> Row:
+def _show_options(row: Row, record: FieldRecord) -> Row:
     """Build a multiple-choice prompt: the `hint`, the question, and then the options."""
     option_fields, options = _list_options(row)
     answer_field = read_first_field(row, (*_ANSWER_FIELDS, *_INDEX_FIELDS, "label"))
@@ -155,6 +166,8 @@ def _show_options(row: Row) -> Row:
         lines += [f"{letter}. {option}" for letter, option in options.items()]
     text = "\n".join(lines)
 
+    record.move("prompt", question_field, "hint", *option_fields)
+    record.move("answers", answer_field)
     answers = [answer for letter in letters for answer in list_right_answers(letter, options)]
     return {
         **drop_fields(*option_fields, answer_field, question_field, "hint"),

@@ -10,15 +10,22 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from haloforge.core.errors import BadInput
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.sources.files import Row
 
 _SHORT_ANSWER_INSTRUCTION = "Answer the question using a single word or phrase."
 _DECIMAL_PLACES = {1: "one decimal place", 2: "two decimal places"}
 
 
-def read_with(convert: Callable[[Row], Row]) -> Callable[[Row], Row]:
+def read_with(convert: Callable[[Row], Row]) -> Callable[[Row, FieldRecord], Row]:
     """Wrap one of the readers below for a RowFormat, so that the task replaces the dataset's fields."""
-    return lambda row: {**dict.fromkeys(row.keys() - {"id", "evaluation_only"}), **convert(row)}
+
+    def translate(row: Row, record: FieldRecord) -> Row:
+        for target, names in _SOURCE_FIELDS[convert].items():
+            record.move(target, *names.split())
+        return {**dict.fromkeys(row.keys() - {"id", "evaluation_only"}), **convert(row)}
+
+    return translate
 
 
 def _task(id_: Any, image: Any, lines: Sequence[str], answers: Any, metric: str, category: Any = None) -> Row:
@@ -96,3 +103,18 @@ def math_vista(row: Row) -> Row:
     category = (row.get("metadata") or {}).get("task")
     image = row.get("decoded_image") or row.get("image")
     return _task(row.get("pid"), image, lines, answers, "exact", category)
+
+
+_SOURCE_FIELDS: dict[Callable[[Row], Row], dict[str, str]] = {
+    text_vqa: {"id": "question_id", "prompt": "question"},
+    doc_vqa: {"id": "questionId", "prompt": "question"},
+    chart_qa: {"prompt": "query", "answers": "label", "category": "human_or_machine"},
+    math_vista: {
+        "id": "pid",
+        "prompt": "question unit choices answer_type precision",
+        "answers": "answer",
+        "category": "metadata",
+        "images": "decoded_image image",
+    },
+}
+"""For each reader, the set's fields from which it makes each of haloforge's."""

@@ -7,7 +7,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import PASSED, Answer, Case, Task, VerifyResult
-from haloforge.judge.importers.guesses.checks import parse_case
+from haloforge.judge.importers.guesses.checks import import_case
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.sandbox import Sandbox
 from haloforge.judge.tasks import compare
@@ -52,7 +52,8 @@ class ExecutionVerifier(ProgramVerifier):
 
         self.compare = compare.COMPARE_MODES[mode] if mode else None
         self.test_cases = tuple(
-            case if isinstance(case, Case) else parse_case(case, index) for index, case in enumerate(test_cases, 1)
+            case if isinstance(case, Case) else Case(*import_case(case, index).values())
+            for index, case in enumerate(test_cases, 1)
         )
 
     def rule(self, task: Task) -> compare.CompareRule:

@@ -34,7 +34,8 @@ BIRD = {"question_id": 0, "db_id": "shop", "question": "Who?", "evidence": "who 
 
 def test_the_schema_is_added_once_and_only_where_the_prompt_has_none(shop):
     task = parse_prompt(ROW, shop.parent)
-    assert task.text == f"Answer with one SQLite query on these tables:\n{SCHEMA}\n\nWho is oldest?"
+    assert task.text == build_sql_prompt(shop, "Who is oldest?")
+    assert f"{SCHEMA}\nExample values:\n" in task.text
     assert task.subject == extract_question(ROW, shop.parent) == "Who is oldest?"
     for text in (task.text, "customers: id, name, age\nWho?", "CREATE TABLE customers (name);\nWho?"):
         assert parse_prompt(ROW | {"prompt": text}, shop.parent).text == text
@@ -199,7 +200,9 @@ def test_values_follow_the_tables_and_those_of_the_question_come_last(shop):
     ]
     assert (task.subject, task.text) == (question, build_sql_prompt(shop, question, tables=["order", "customers"]))
     assert "Lima" not in build_sql_prompt(shop, question, values=False)
-    assert "\norder(group, key, password)\n\n" in parse_prompt(ROW, shop.parent).text, "as stored runs have it"
+    (shop.parent / "rows.jsonl").write_text(json.dumps(ROW))
+    (bare,) = read_prompts(shop.parent / "rows.jsonl", hidden=["values"])
+    assert "\norder(group, key, password)\n\n" in bare.text
     with pytest.raises(BadInput, match="no table 'client'; it has customers, orders"):
         build_sql_prompt(shop, question, tables=["client"])
 

@@ -1,9 +1,8 @@
-"""Reads and writes the fields of a task that asks for the repair of one line of C."""
+"""Imports the fields of a task that asks for the repair of one line of C."""
 
 from __future__ import annotations
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import LineRepair, Task
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.guesses.fields import read_positive_field, read_text_field
 from haloforge.judge.importers.sources.files import Row
@@ -14,10 +13,10 @@ _INAPPLICABLE_FIELDS = ("tests", "test_cases", "files", "cmd", "checker", "cflag
 """Fields of other tasks, which would have no effect here."""
 
 
-def parse_repair(row: Row) -> LineRepair | None:
-    """Return the row's broken program, or None if it is a task of another kind. Raises BadInput."""
+def import_repair(row: Row) -> Row:
+    """Return the fields of the row's broken program, or none if it is a task of another kind. Raises BadInput."""
     if row.get("tests_kind") != KIND:
-        return None
+        return {}
 
     if parse_language(read_text_field(row, "language")) != "c":
         raise BadInput(f'language is {row.get("language")!r}; tests_kind {KIND} needs "language": "c"')
@@ -41,17 +40,10 @@ def parse_repair(row: Row) -> LineRepair | None:
         raise BadInput(f"line_number is {line_number}, but that line of the program is empty; lines count from 1")
 
     compiler_error = straighten_quotes(read_text_field(row, "compiler_error") or "")
-    return LineRepair(program, line_number, compiler_error, read_text_field(row, "human_fix") or None)
+    repair = (program, line_number, compiler_error, read_text_field(row, "human_fix"))
+    return {name: value for name, value in zip(REPAIR_FIELDS, repair, strict=True) if value}
 
 
 def straighten_quotes(message: str) -> str:
     """Replace the curly quotes in a gcc message with ASCII ones. Which kind gcc prints depends on the locale."""
     return message.replace("‘", "'").replace("’", "'")
-
-
-def format_repair_fields(task: Task) -> Row:
-    """Return the fields that only a line repair has."""
-    if task.repair is None:
-        return {}
-    values = {name: getattr(task.repair, name) for name in REPAIR_FIELDS}
-    return {name: value for name, value in values.items() if value}

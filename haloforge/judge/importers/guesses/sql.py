@@ -1,18 +1,17 @@
-"""Reads and writes the rows of SQL tasks: haloforge's own, and those of Spider and BIRD as they are published."""
+"""Imports the rows of SQL tasks: a user's, and those of Spider and BIRD as they are published."""
 
 from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
-from dataclasses import replace
 from functools import lru_cache, partial
 from pathlib import Path, PurePath
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Database, Task
 from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.fields import read_bool_field, read_first_field, read_text_field
 from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 from haloforge.judge.kinds.sql import prompting
@@ -56,23 +55,26 @@ def _find_set(row: Row) -> str:
     return SPIDER if row.get("query") else ""
 
 
-def remove_sql_fields(row: Row) -> Row:
+def remove_sql_fields(row: Row, record: FieldRecord) -> Row:
     """Return the row as a task without tests, for `add_sql_fields` to complete."""
     if _find_set(row):
         question = prompting.add_hint(read_text_field(row, "question") or "", read_text_field(row, "evidence"))
+        record.move("prompt", "question", "evidence")
+        record.note("id", "question_id")
         row = {name: value for name, value in row.items() if name not in _FIELDS_OF_SETS} | {"prompt": question}
         if "question_id" in row:
             row = {"id": row["question_id"], **row}
     elif not read_first_field(row, ("prompt", "text", "question")) and _find_query_field(row) != "query":
         # The SQL is in another field, so `query` is the user's question.
+        record.move("prompt", "query")
         row = {"prompt" if name == "query" else name: value for name, value in row.items()}
 
     rest = {name: value for name, value in row.items() if name not in _OWN_FIELDS}
     return rest | {"tests_kind": "compile_only"}
 
 
-def add_sql_fields(task: Task, row: Row, folder: Path) -> Task:
-    """Return the task with the row's database and right answer, and with the schema unless its text has one.
+def add_sql_fields(question: Row, row: Row, folder: Path, hidden: Collection[str], record: FieldRecord) -> Row:
+    """Complete an imported question with the row's database and right answer, and with the schema unless it has one.
 
     Raises:
         BadInput: the database cannot be read, or the row has no right answer.
@@ -82,7 +84,8 @@ def add_sql_fields(task: Task, row: Row, folder: Path) -> Task:
     if compare not in (None, *RULES):
         raise BadInput(f"compare is {row['compare']!r}; for SQL choose one of {', '.join(RULES)}")
 
-    queries = [*_read_queries(row, _find_query_field(row)), *_read_queries(row, "other_references")]
+    query_field = _find_query_field(row)
+    queries = [*_read_queries(row, query_field), *_read_queries(row, "other_references")]
     reference, *others = queries or [""]
     expected = _parse_expected_rows(row.get("expected_rows"))
     if not reference and not expected:
@@ -93,48 +96,58 @@ def add_sql_fields(task: Task, row: Row, folder: Path) -> Task:
 
     path = find_database(row, folder)
     digest, tables = store_database(path)
-    text = _add_schema(task, row, digest, tables)
-    return replace(
-        task,
-        text=text,
-        language=KIND,
-        tests_kind=KIND,
-        tests=expected,
-        reference=reference or None,
-        compare=compare,
-        database=Database(str(path), digest, _find_schema(text), tuple(map(strip_end, others))),
-        origin=replace(task.origin, set_name=_SET_NAMES.get(set_name, "")),
-    )
+    text = _add_schema(question, row, digest, tables, hidden)
+    record.note("reference", query_field)
+    record.note("database", "db_id")
+    record.keep(*_OWN_FIELDS)
+
+    database = {
+        "path": str(path),
+        "digest": digest,
+        "schema": _find_schema(text),
+        "other_references": list(map(strip_end, others)),
+    }
+    own = question | {
+        "prompt": text,
+        "language": KIND,
+        "tests_kind": KIND,
+        "database": database,
+        "expected_rows": expected,
+        "reference": reference or None,
+        "compare": compare,
+        "origin": question.get("origin", {}) | {"set_name": _SET_NAMES.get(set_name, "")},
+    }
+    return {name: value for name, value in own.items() if value is not None}
 
 
-def drop_personal_examples(task: Task) -> Task:
-    """Return an SQL task without examples of personal columns in any of its messages."""
-    assert task.database is not None
-    drop = partial(prompting.drop_personal_examples, digest=task.database.digest)
-    text = drop(task.text)
-    return replace(
-        task,
-        text=text,
-        before=tuple(replace(turn, text=drop(turn.text)) for turn in task.before),
-        few_shot=tuple(replace(turn, text=drop(turn.text)) for turn in task.few_shot),
-        database=replace(task.database, schema=_find_schema(text)),
-    )
+def drop_personal_examples(own: Row) -> Row:
+    """Return an imported row without examples of personal columns in any of its messages."""
+    drop = partial(prompting.drop_personal_examples, digest=own["database"]["digest"])
+    text = drop(own["prompt"])
+    changes = {"prompt": text, "database": own["database"] | {"schema": _find_schema(text)}}
+    for name in own.keys() & ("before", "few_shot"):
+        changes[name] = [message | {"content": drop(message["content"])} for message in own[name]]
+    return own | changes
 
 
 def _find_schema(text: str) -> str:
     return text.partition("\n\n")[0] + "\n\n" if text.startswith(prompting.SCHEMA_HEAD) else ""
 
 
-def _add_schema(task: Task, row: Row, digest: str, tables: Tables) -> str:
-    """Return the task's text, preceded by a description of the database unless the conversation has one."""
-    conversation = "\n".join([*(turn.text for turn in task.before), task.text])
-    if not task.text.strip() or prompting.has_schema(conversation, tables):
-        return task.text
+def _add_schema(question: Row, row: Row, digest: str, tables: Tables, hidden: Collection[str]) -> str:
+    """Return the question's text, preceded by a description of the database unless the conversation has one."""
+    text: str = question["prompt"]
+    conversation = "\n".join([*(message["content"] for message in question.get("before", ())), text])
+    if not text.strip() or prompting.has_schema(conversation, tables):
+        return text
 
     names = [name for listed in _read_texts(row, "show_tables") for name in listed.split(",")]
-    says_what_to_show = names or row.get("show_values") is not None
-    values = read_bool_field(row, "show_values") if says_what_to_show else None
-    return prompting.describe_database(digest, prompting.choose_tables(tables, names), task.text, values) + task.text
+    values: bool | None = True
+    if row.get("show_values") is not None:
+        values = read_bool_field(row, "show_values")
+    elif "values" in hidden:
+        values = False if names else None
+    return prompting.describe_database(digest, prompting.choose_tables(tables, names), text, values) + text
 
 
 def _read_texts(row: Row, name: str) -> list[str]:
@@ -217,15 +230,6 @@ def _find_in_folder(folder: Path, name: str) -> Path:
 def _list_database_folders(folder: Path, version: int) -> list[Path]:
     """List the folders that may hold a set's databases. `version` only serves as part of the cache key."""
     return [folder, *sorted(folder.glob("*database*")), *sorted(folder.glob("*database*/*databases"))]
-
-
-def format_sql_fields(task: Task) -> Row:
-    """Return the fields that only an SQL task has. Expected rows stay a text, which every table format can hold."""
-    if task.database is None:
-        return {}
-    others = ";\n".join(task.database.other_references)
-    fields = {"database": task.database.path, "expected_rows": task.tests, "other_references": others}
-    return {name: value for name, value in fields.items() if value}
 
 
 def rebase_database(row: Row, folder: Path, file: Path) -> Row:

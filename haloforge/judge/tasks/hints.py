@@ -1,0 +1,63 @@
+"""Tells the model in which language to answer, if its prompt does not."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from dataclasses import replace
+
+from haloforge.core.records import Task
+from haloforge.judge.answers.detect import detect_language, detect_tests_language, parse_language
+from haloforge.judge.answers.extract import extract_code
+from haloforge.judge.importers.guesses.field_names import EVALUATION_KEY
+from haloforge.judge.languages import LANGUAGES, get_title
+from haloforge.judge.profiles import C_DEMO
+
+_CODE_NOUN = r"(?:programs?|code|functions?|language|solutions?|source|files?|snippets?|implementation|compiler)"
+_LANGUAGE_PATTERNS = {
+    name: language.named_by.replace("CODE", _CODE_NOUN) for name, language in LANGUAGES.items() if language.named_by
+}
+"""For each language, a pattern for the words that name it in a text."""
+
+
+def add_language_hint(task: Task, languages: Collection[str], system_prompt: str | None = None) -> Task:
+    """Append the language to the prompt's text, unless it is named already, or the prompt is a standard one."""
+    language = None if _has_fixed_prompt(task) else find_unnamed_language(task, languages, system_prompt)
+    return replace(task, text=f"{task.text.rstrip()}\n\nWrite the answer in {language}.") if language else task
+
+
+def _has_fixed_prompt(task: Task) -> bool:
+    """Whether published scores or the demo's base model depend on the wording, or the answer continues the prompt."""
+    is_benchmark = task.origin.is_measured or bool(task.graded_as and task.metadata.get(EVALUATION_KEY))
+    return is_benchmark or task.graded_as == C_DEMO or bool(task.form.prefill)
+
+
+def find_unnamed_language(task: Task, languages: Collection[str], system_prompt: str | None) -> str | None:
+    """Return the language of the answer, such as "C or C++", if the model is not told it."""
+    declared = parse_language(task.language) if task.names_language else detect_tests_language(task)
+    if declared:
+        accepted = [declared]
+    elif len(languages) == 1 or set(languages) == {"c", "cpp"}:
+        accepted = sorted(languages)
+    else:  # the verifier takes whatever language the model chooses
+        return None
+
+    text = join_visible_text(task, system_prompt)
+    if any(names_language(text, language) for language in accepted):
+        return None
+    return " or ".join(map(get_title, accepted))
+
+
+def join_visible_text(task: Task, system_prompt: str | None) -> str:
+    return "\n\n".join(filter(None, (system_prompt, *(turn.text for turn in task.before), task.text)))
+
+
+def names_language(text: str, language: str) -> bool:
+    """Whether a text says that it is about `language`: by name, or by code in it."""
+    family = "cpp" if language == "cpp-windows" else language
+    if family not in _LANGUAGE_PATTERNS or re.search(_LANGUAGE_PATTERNS[family], text):
+        return True
+
+    code = extract_code(text)
+    code_language = code.language or detect_language(code.code)
+    return code_language == language or {code_language, family} == {"c", "cpp"}

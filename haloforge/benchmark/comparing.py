@@ -10,7 +10,7 @@ from typing import Any
 from haloforge.benchmark.forms import QUESTION_BUILDERS
 from haloforge.benchmark.results import Result, get_groups, get_problems, has_rewards
 from haloforge.core.errors import BadInput
-from haloforge.judge.provenance import UNRECORDED, Provenance
+from haloforge.judge.provenance import Provenance
 from haloforge.run.reports.tables import format_gain
 from haloforge.stats.comparison import Comparison, compare_outcomes
 from haloforge.stats.outcomes import Outcome, make_outcomes
@@ -96,9 +96,8 @@ def _have_different_rewards(first: Result, second: Result) -> bool:
 
 
 def get_provenance(result: Result) -> Provenance:
-    """Return what a result depends on. Of an earlier release's result, only the presence of tools is known."""
-    unrecorded = {"judge": UNRECORDED, "tools": {"code": UNRECORDED} if "episodes" in result else {}}
-    return Provenance.from_json(result.get("provenance", unrecorded))
+    """Return what a result depends on. Results of other programs say nothing of it."""
+    return Provenance.from_json(result.get("provenance", {}))
 
 
 def compare_greedy(first: Result, second: Result) -> Comparison[str] | None:
@@ -149,20 +148,23 @@ def _rate_of_finished(problems: Mapping[str, Any], ids: Sequence[str]) -> float 
 
 def list_differing_settings(first: Result, second: Result) -> list[str]:
     """Return the settings that differ between two results, and so could explain a difference in their metrics."""
-    old = dict(first.get("settings") or {})
-    new = dict(second.get("settings") or {})
-    for settings in (old, new):
-        settings["max_new_tokens"] = settings.get("thinking_tokens") or settings.get("max_new_tokens")
+    old = first.get("settings") or {}
+    new = second.get("settings") or {}
 
     are_both_served = "url" in old and "url" in new
     server_keys = ("at_once", "not_taken", "servers_limit") if are_both_served else ()
     differing = [key for key in (*COMPARED_SETTINGS, *server_keys) if old.get(key) != new.get(key)]
 
+    # The digest of the tasks covers prompts and tests. If the tests are the same, the model has seen other prompts.
+    if "tasks" in differing and _have_same_tasks(first, second):
+        differing[differing.index("tasks")] = "prompts"
+
     # The settings above name what differs in the record's other parts.
-    parts = get_provenance(first).list_differing_parts(get_provenance(second))
-    are_recorded = "provenance" in first and "provenance" in second
-    compared_parts = ("tools", "judge", "reward", "packages") if are_recorded else ("tools", "judge")
-    differing += [part for part in parts if part in compared_parts]
+    records = [get_provenance(first), get_provenance(second)]
+    compared_parts = ["tools", "judge"]
+    if all(record.reward for record in records):
+        compared_parts += ["reward", "packages"]
+    differing += [part for part in records[0].list_differing_parts(records[1]) if part in compared_parts]
 
     forms = {describe_form(first), describe_form(second)} - {""}
     # Outside the public benchmarks our engine uses no prefill, so its prompts equal a server's chat or completion form.
@@ -174,6 +176,12 @@ def list_differing_settings(first: Result, second: Result) -> list[str]:
     return differing
 
 
+def _have_same_tasks(first: Result, second: Result) -> bool:
+    old = get_problems(first)
+    new = get_problems(second)
+    return old.keys() == new.keys() and all(have_same_tests(old[id_], new[id_]) for id_ in old)
+
+
 def describe_form(result: Result) -> str:
     """Describe how the model was prompted, or return "" for answers from a file."""
     settings = result.get("settings") or {}
@@ -181,7 +189,7 @@ def describe_form(result: Result) -> str:
     if "dtype" not in settings:
         return str(settings.get("form", ""))
     if "functions" in result:
-        return f"{OWN_ENGINE} ({settings.get('project_form', 'quoted')})"
+        return f"{OWN_ENGINE} ({settings['project_form']})"
     return OWN_ENGINE
 
 

@@ -24,10 +24,11 @@ from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.generators.base import Generator
 from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, digest_schemas, make_bad_rows
 from haloforge.jobs.preparation.tools import offer_tools, try_episode
-from haloforge.judge.provenance import UNRECORDED, Changes, Provenance
+from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row
 from haloforge.judge.verifiers import check_ready
+from haloforge.migrations.benchmarks import adopt_tasks
 from haloforge.progress.stages import ProgressListener, Stage
 from haloforge.run.folders.output import list_named_paths
 from haloforge.run.provenance import describe_measurement, digest_prompt
@@ -76,14 +77,9 @@ class Benchmark:
 
     def find_changes(self, stored: Provenance, current: Provenance) -> Changes:
         """Return what has changed since the stored samples were made."""
-        if stored.judge != UNRECORDED:
-            return stored.find_changes(current)
-
-        # Releases up to 0.6.0 knew the tasks only as a whole. All their verdicts are outdated, whatever else is.
         schemas_digest = digest_schemas(task.tool_use for task in self.tasks.values()).get(SCHEMAS_KEY, "")
-        prompts = current.prompts if stored.tasks == self.digest + schemas_digest else UNRECORDED
-        stored = replace(stored, prompts=prompts, tasks=current.tasks, reward=current.reward, packages=current.packages)
-        return stored.find_changes(current)
+        comparable = adopt_tasks(stored.to_json(), current.to_json(), self.digest + schemas_digest)
+        return Provenance.from_json(comparable).find_changes(current)
 
     def list_requests(self, questions: Mapping[str, Question]) -> list[SampleRequest]:
         generation = self.config.generation

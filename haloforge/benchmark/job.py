@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from typing import Any
 
+from haloforge import migrations
 from haloforge.benchmark import figures
 from haloforge.benchmark.definition import Benchmark, Measurement
 from haloforge.benchmark.local import measure_local_model
@@ -172,6 +173,7 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
     if measured.blank:
         result["white_pictures"] = figures.compute_blank_figures(measured.blank, unseen_tasks, benchmark.groups)
 
+    result = migrations.BENCHMARK_RESULT.stamp(result)
     benchmark.output.parent.mkdir(parents=True, exist_ok=True)
     OutputFolder(benchmark.output.parent).write_json(benchmark.output.name, result)
     return result

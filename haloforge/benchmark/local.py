@@ -74,8 +74,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     questions = {
         id_: build_question(benchmark.name, name_function(task), chat) for id_, task in benchmark.tasks.items()
     }
-    ends_on_token = stored_form.get("ends_on_token") if stored_form else True  # older samples keep their prompts
-    if ends_on_token:
+    if stored_form.get("ends_on_token", True):
         encode = partial(tokenizer.encode, add_special_tokens=False)
         questions = {id_: end_on_token(question, encode) for id_, question in questions.items()}
     prompts, forms = zip(*questions.values(), strict=True)
@@ -86,7 +85,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
         benchmark = replace(benchmark, config=config)
     start.fetch_weights()
 
-    provenance = benchmark.describe({"start": start.digest}, _describe_prompt_form(config, ends_on_token, stored_form))
+    provenance = benchmark.describe({"start": start.digest}, _describe_prompt_form(config, stored_form))
     with folder.hold(fresh):
         stored = _read_provenance(folder, start)  # now the weights are there, and no other command can write
         changes = benchmark.find_changes(stored, provenance) if stored else Changes()
@@ -109,18 +108,14 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
 
 
 def _read_provenance(folder: SamplesFolder, start: StartPoint) -> Provenance | None:
-    """Return the record of the folder's samples, with the digest and the settings as this release writes them."""
+    """Return the record of the folder's samples. A digest that stands for this model is replaced by `start.digest`."""
     stored = folder.read_provenance()
-    if stored is None or "start" not in stored.model:
+    if stored is None or "start" not in stored.model or not start.has_weights:
         return stored
 
     model = dict(stored.model)
-    if start.has_weights:
-        start.renew_digest(model, "start")
-    prompt_form = schema.fill_defaults(stored.prompt_form, blocks=False)
-    if "chat_template" not in stored.prompt_form["model"]:
-        del prompt_form["model"]["chat_template"]  # its absence marks the samples of an earlier release
-    return replace(stored, model=model, prompt_form=prompt_form)
+    start.renew_digest(model, "start")
+    return replace(stored, model=model)
 
 
 def _fit_settings(requested: schema.RaftConfig, start: StartPoint, stored_form: Mapping[str, Any]) -> schema.RaftConfig:
@@ -129,8 +124,7 @@ def _fit_settings(requested: schema.RaftConfig, start: StartPoint, stored_form: 
     if not stored_form:
         return inherit_prompt_format(config, start)
 
-    # Samples of an earlier release, which recorded no `chat_template`, keep their prompt format.
-    if "chat_template" in stored_form["model"]:
+    if stored_form["inherits_format"]:
         config = inherit_prompt_format(config, start)
     if config.generation.project_form == "auto":
         config = set_form(config, stored_form["generation"]["project_form"])
@@ -142,7 +136,7 @@ def _fit_settings(requested: schema.RaftConfig, start: StartPoint, stored_form: 
 
 
 def _keeps_short_limit(stored_form: Mapping[str, Any], config: schema.RaftConfig) -> bool:
-    """Whether the stored samples were limited by the default of `generation.max_new_tokens`, as up to release 0.6.0."""
+    """Whether the stored samples were limited by the default of `generation.max_new_tokens`."""
     return bool(stored_form) and stored_form["generation"]["max_new_tokens"] == config.generation.max_new_tokens
 
 
@@ -156,14 +150,10 @@ def _allow_chat_tokens(config: schema.RaftConfig, start: StartPoint, longest_pro
     return config.with_values({"generation.max_new_tokens": max(limit, config.generation.max_new_tokens)})
 
 
-def _describe_prompt_form(
-    config: schema.RaftConfig, ends_on_token: bool | None, stored_form: Mapping[str, Any]
-) -> dict[str, Any]:
+def _describe_prompt_form(config: schema.RaftConfig, stored_form: Mapping[str, Any]) -> dict[str, Any]:
     settings = schema.select_identity(config)
-    prompt_form = {key: settings[key] for key in ("model", "seed", "generation")} | {"ends_on_token": ends_on_token}
-    if stored_form and "chat_template" not in stored_form["model"] and not config.model.chat_template:
-        del prompt_form["model"]["chat_template"]
-    return prompt_form
+    kept_choices = {key: stored_form.get(key, True) for key in ("ends_on_token", "inherits_format")}
+    return {key: settings[key] for key in ("model", "seed", "generation")} | kept_choices
 
 
 async def _sample_and_verify(

@@ -12,7 +12,7 @@ from typing import Any
 from haloforge.benchmark import comparing
 from haloforge.benchmark.figures import TaskOutcome, summarise_outcomes
 from haloforge.benchmark.forms import QUESTION_BUILDERS
-from haloforge.benchmark.results import Result, get_groups, get_problems, list_kinds, list_server_notes
+from haloforge.benchmark.results import Result, get_problems, list_kinds, list_server_notes
 from haloforge.core.paths import format_path
 from haloforge.run.reports.tables import describe_calls
 
@@ -132,19 +132,15 @@ def _list_unseen(result: Result) -> list[str]:
 
 
 def _recompute(result: Result, ids: list[str]) -> Result:
-    """Return the result with its metrics recomputed on these tasks. Its costs still cover all of its answers.
-
-    So a result of an earlier release gets the same intervals as a new one.
-    """
+    """Return the result with its metrics recomputed on these tasks. Its costs still cover all of its answers."""
     if not ids:
         return result
 
     # A stored problem has further keys, such as `trained_on`.
     outcome_keys = {field.name for field in fields(TaskOutcome)}
-    groups = get_groups(result)
     outcomes = {}
     for id_ in ids:
-        stored = result["problems"][id_] | {"group": groups.get(id_, "")}
+        stored = result["problems"][id_]
         outcomes[id_] = TaskOutcome(**{key: value for key, value in stored.items() if key in outcome_keys})
 
     ks = [int(k) for k in result["pass_at_k"]]
@@ -218,7 +214,7 @@ def _format_command(result: Result, file: Path, default_url: str | None) -> str:
     name = result["benchmark"]
     if result.get("command"):
         subcommand = result["command"]
-    elif name in QUESTION_BUILDERS:  # results of release 0.2 do not record their command, so it is guessed
+    elif name in QUESTION_BUILDERS:  # a result need not come from a command
         subcommand = ["eval", "--benchmark", name]
     else:
         subcommand = ["run", "--prompts", f"{name}.jsonl"]

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from haloforge import migrations
 from haloforge.core.errors import BadInput
 from haloforge.core.texts import read_text
 from haloforge.run.reports.tables import describe_calls, format_share
@@ -23,14 +24,14 @@ COST_COLUMNS = {"s per solved": "seconds_per_solved", "tokens per solved": "toke
 
 
 def read_result(path: Path) -> Result:
-    """Read a result file. Raises BadInput if the file is not a benchmark result."""
+    """Read a result file, in today's format. Raises BadInput if it is no benchmark result, or has a newer format."""
     try:
         result = json.loads(read_text(path, "benchmark result"))
     except ValueError as e:
         raise BadInput(f"{path} is not JSON: {e}") from e
     if not isinstance(result, dict) or not isinstance(result.get("pass_at_k"), dict):
         raise BadInput(f"{path} is no result of haloforge benchmark: it has no pass_at_k")
-    return result
+    return migrations.BENCHMARK_RESULT.upgrade(result, path)
 
 
 def has_rewards(result: Mapping[str, Any]) -> bool:
@@ -43,9 +44,8 @@ def count_solved(result: Result, by: str = "greedy") -> int:
 
 
 def get_groups(result: Result) -> dict[str, str]:
-    """Return the group of each task that has one, by id. Earlier releases grouped only mined tasks, by function."""
-    names = {id_: problem.get("family") or problem.get("group") for id_, problem in get_problems(result).items()}
-    return {id_: name for id_, name in names.items() if name}
+    """Return the group of each task that has one, by id."""
+    return {id_: problem["group"] for id_, problem in get_problems(result).items() if problem["group"]}
 
 
 def get_problems(result: Result) -> dict[str, Any]:
@@ -72,7 +72,7 @@ def list_cost_columns(*results: Mapping[str, Any]) -> dict[str, str]:
 
 
 def get_cost(result: Mapping[str, Any], key: str) -> float | None:
-    """Return a value of the result's `cost` block. Results of older releases, and of answer files, have none."""
+    """Return a value of the result's `cost` block. A result has none if no costs were measured."""
     return (result.get("cost") or {}).get(key)
 
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from haloforge import migrations
 from haloforge.core.files import RowFile, format_json_line, stop_on_disk_error, write_text
 from haloforge.judge.provenance import UNRECORDED, Changes, Provenance
 from haloforge.judge.provenance.watching import record_data_files
@@ -27,9 +28,7 @@ BLANK_PREFIX = "blank_"
 REQUESTS_FILE = "requests.jsonl"
 _PROMPT_DIGESTS = "prompt_digests"
 """Beside the record: each task's share of `prompts`, so that a changed task costs only its own samples."""
-_FORMER_FORM_KEYS = (
-    "model", "seed", "generation", "ends_on_token", "form", "generous", "request", "chat_template_kwargs",
-)  # fmt: skip
+_HIDDEN_FIELDS = "hidden_fields"
 
 
 def find_samples_folder(result: Path) -> Path:
@@ -46,12 +45,23 @@ class SamplesFolder(OutputFolder):
         super().__init__(find_samples_folder(result))
         self._result = result
 
+    def migrate(self) -> None:
+        if self.LAYOUT.has_record(self.path):
+            migrations.BENCHMARK_SAMPLES.migrate(self.path / RECORD_FILE)
+
     def read_provenance(self) -> Provenance | None:
         """Return the record of the stored samples, or None if there is none."""
-        stored = read_json_object(self.path / RECORD_FILE)
-        if not stored:
-            return None
-        return Provenance.from_json(stored) if _PROMPT_DIGESTS in stored else _upgrade_identity(stored)
+        record = self._read_record()
+        return Provenance.from_json(record) if record else None
+
+    def read_hidden_fields(self) -> tuple[str, ...]:
+        """Return the fields of rows that the stored samples' prompts do not show, as `read_prompts` takes them."""
+        return tuple(self._read_record().get(_HIDDEN_FIELDS, ()))
+
+    def _read_record(self) -> dict[str, Any]:
+        """Raises BadInput if it has a newer format."""
+        record = read_json_object(self.path / RECORD_FILE)
+        return record and migrations.BENCHMARK_SAMPLES.upgrade(record, self.path / RECORD_FILE)
 
     def list_outdated_tasks(self, changes: Changes, prompt_digests: Mapping[str, str]) -> set[str]:
         """Return the ids of the tasks whose stored samples are not valid after these changes."""
@@ -61,20 +71,21 @@ class SamplesFolder(OutputFolder):
         sampled = {row["prompt_id"] for row in RowFile(self.path / SAMPLES_FILE).read()}
         if any(part in changes for part in ("model", "prompt_form", "tools")):
             return sampled
-        stored_digests = read_json_object(self.path / RECORD_FILE).get(_PROMPT_DIGESTS, {})
+        stored_digests = self._read_record()[_PROMPT_DIGESTS]
         return {id_ for id_ in sampled if stored_digests.get(id_, UNRECORDED) != prompt_digests.get(id_)}
 
     @contextmanager
     def renew(self, current: Provenance, changes: Changes, prompt_digests: Mapping[str, str]) -> Iterator[Provenance]:
         """Set aside what the changes outdate, and keep the record of the block's measurement. Yield that record."""
         stored = self.read_provenance()
+        beside = {_PROMPT_DIGESTS: prompt_digests, _HIDDEN_FIELDS: self.read_hidden_fields()}
         if changes:
             self._set_aside_outdated(changes, self.list_outdated_tasks(changes, prompt_digests))
         elif stored:
             current = replace(current, data_files=stored.data_files)
 
         def save() -> None:
-            self.write_json(RECORD_FILE, current.to_json() | {_PROMPT_DIGESTS: prompt_digests})
+            self.write_json(RECORD_FILE, migrations.BENCHMARK_SAMPLES.stamp(current.to_json() | beside))
 
         # The record is saved last, so the next command repeats a renewal that was interrupted.
         save()
@@ -105,14 +116,3 @@ class SamplesFolder(OutputFolder):
         if outdated_tasks:
             action = f"the model is measured again (tasks with outdated answers: {len(outdated_tasks)})"
         log.warning("%s since the last command, so %s; what that replaces is in %s", changes.describe(), action, into)
-
-
-def _upgrade_identity(identity: Mapping[str, Any]) -> Provenance:
-    """Convert what releases up to 0.6.0 stored. They recorded neither the judge nor the code of tools."""
-    return Provenance(
-        model={key: identity[key] for key in ("start", "served") if key in identity},
-        prompt_form={key: identity[key] for key in _FORMER_FORM_KEYS if key in identity},
-        tools={"code": UNRECORDED} if "episodes" in identity else {},
-        tasks=identity.get("tasks", UNRECORDED) + identity.get("tools_digest", ""),
-        judge=UNRECORDED,
-    )

@@ -19,7 +19,7 @@ from haloforge.benchmark.definition import Benchmark, Measurement
 from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.forms import build_question
 from haloforge.benchmark.request_log import RequestLog, summarise_requests
-from haloforge.benchmark.samples_folder import BLANK_PREFIX, REQUESTS_FILE, SAMPLES_FILE, SamplesFolder
+from haloforge.benchmark.samples_folder import BLANK_PREFIX, SAMPLES_FILE, SamplesFolder
 from haloforge.benchmark.served_model import compare_listings, gives_other_answers, identify_model
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
@@ -30,7 +30,7 @@ from haloforge.generators.asking import CHAT_TOKENS, Asker, find_fillable_gap
 from haloforge.generators.base import Generator
 from haloforge.generators.episodes import open_local_tools
 from haloforge.generators.served import ServedGenerator
-from haloforge.judge.provenance import UNRECORDED, Changes, Provenance
+from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.server.address import find_key, parse_address
 from haloforge.model.server.client import Client, explain_stop
@@ -109,10 +109,10 @@ async def _measure(
     benchmark: Benchmark, client: Client, server: Server, folder: SamplesFolder, quiet: bool
 ) -> Measurement:
     config = benchmark.config
-    stored = _read_provenance(benchmark)
+    stored = folder.read_provenance()
     start_time = time.monotonic()
 
-    # A resumed benchmark keeps the prompt form that it started with, and the token limit of an earlier release.
+    # A resumed benchmark keeps the prompt form and the token limit that it started with.
     has_samples = any(True for _ in RowFile(folder.path / SAMPLES_FILE).read())
     is_resumed = has_samples and stored and stored.model.get("served", {}).get("model") == client.model
     stored_form = stored.prompt_form if stored and is_resumed else {}
@@ -224,21 +224,6 @@ def _require_most_answers(client: Client, unanswered: Mapping[str, str], request
     if len(unanswered) < requested:
         commonest_reason = f"no answer to {len(unanswered)} of {requested} requests, mostly: {commonest_reason}"
     raise explain_stop(client.address, commonest_reason)
-
-
-def _read_provenance(benchmark: Benchmark) -> Provenance | None:
-    """Return the record of the stored samples. That of an earlier release is completed from the log of requests."""
-    stored = benchmark.folder.read_provenance()
-    if stored is None or stored.judge != UNRECORDED or "served" not in stored.model:
-        return stored
-
-    requests = list(RowFile(benchmark.folder.path / REQUESTS_FILE).read())
-    # Release 0.2 allowed CHAT_TOKENS only once it saw the model reasoning.
-    prompt_form = {"generous": any(row["thinks"] for row in requests), **stored.prompt_form}
-    # Up to 0.6.0, a stored answer lacked the thought, which a reward function gets.
-    if any(row.get("thought") for row in requests) and any(task.is_scored for task in benchmark.tasks.values()):
-        prompt_form["thoughts"] = UNRECORDED
-    return replace(stored, prompt_form=prompt_form)
 
 
 def _keeps_short_limit(stored_form: Mapping[str, Any], config: schema.RaftConfig) -> bool:

@@ -10,7 +10,7 @@ A step works on JSON and files, never on the classes of other packages, so it ne
 
 from __future__ import annotations
 
-from haloforge.migrations import mining, models, runs, sft, verdicts
+from haloforge.migrations import benchmarks, mining, models, runs, sft, verdicts
 from haloforge.migrations.format import Format
 
 RUN = Format("a run folder", (runs.to_2,))

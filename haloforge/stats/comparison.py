@@ -59,7 +59,7 @@ def compare_outcomes(before: Mapping[TaskKey, Outcome], after: Mapping[TaskKey, 
     first = {task: before[task] for task in tasks}
     second = {task: after[task] for task in tasks}
 
-    # A result of an earlier release may know no groups, so the side that knows of more relations supplies them.
+    # Groups are found among the tasks that a side was given, so the side that knows of more relations supplies them.
     grouped = min(first, second, key=count_groups)
     changes = {task: Outcome(second[task].score - first[task].score, grouped[task].group) for task in tasks}
 

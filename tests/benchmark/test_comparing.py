@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
+from haloforge import migrations
 from haloforge.benchmark.comparing import compare_results
 from haloforge.benchmark.figures import TaskOutcome, summarise_outcomes
 from haloforge.benchmark.ranking import rank_results
@@ -39,5 +42,6 @@ def test_a_result_of_an_earlier_release_is_ranked_with_intervals_that_count_each
     for problem in stored["problems"].values():
         del problem["group"]
 
+    stored = migrations.BENCHMARK_RESULT.upgrade(stored, Path("old.json"))
     ranked = rank_results({"old": stored, "new": make_result("0" * 12)}, {}).results["old"]
     assert ranked["intervals"]["greedy"] == pytest.approx(make_result("100")["intervals"]["greedy"])

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from haloforge import migrations
 from haloforge.benchmark import served_model
 from haloforge.benchmark.comparing import compare_results, list_differing_settings
 from haloforge.core.errors import BadInput
@@ -124,7 +125,8 @@ def test_episodes_are_played_again_after_an_edit_of_a_tool_or_its_data_and_diffe
     with_tools, _ = measure(service, tools)
     plain, _ = measure(service, name="plain")
     assert list_differing_settings(plain, with_tools) == ["tools"]
-    del plain["provenance"]  # as an earlier release wrote it
+    del plain["provenance"], plain["schema"]  # as an earlier release wrote it
+    plain = migrations.BENCHMARK_RESULT.upgrade(plain, Path("plain.json"))
     assert list_differing_settings(plain, with_tools) == ["tools", "judge"]
 
 

@@ -12,7 +12,7 @@ from typing import Any
 from haloforge.benchmark import comparing
 from haloforge.benchmark.figures import TaskOutcome, summarise_outcomes
 from haloforge.benchmark.forms import QUESTION_BUILDERS
-from haloforge.benchmark.results import Result, get_problems, list_kinds, list_server_notes
+from haloforge.benchmark.results import Result, get_groups, get_problems, list_kinds, list_server_notes
 from haloforge.core.paths import format_path
 from haloforge.run.reports.tables import describe_calls
 
@@ -138,9 +138,10 @@ def _recompute(result: Result, ids: list[str]) -> Result:
 
     # A stored problem has further keys, such as `trained_on`.
     outcome_keys = {field.name for field in fields(TaskOutcome)}
+    groups = get_groups(result)
     outcomes = {}
     for id_ in ids:
-        stored = result["problems"][id_]
+        stored = result["problems"][id_] | {"group": groups.get(id_, "")}
         outcomes[id_] = TaskOutcome(**{key: value for key, value in stored.items() if key in outcome_keys})
 
     ks = [int(k) for k in result["pass_at_k"]]

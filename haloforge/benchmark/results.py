@@ -44,8 +44,9 @@ def count_solved(result: Result, by: str = "greedy") -> int:
 
 
 def get_groups(result: Result) -> dict[str, str]:
-    """Return the group of each task that has one, by id."""
-    return {id_: problem["group"] for id_, problem in get_problems(result).items() if problem["group"]}
+    """Return the group of each task that has one, by id. That of a mined task is its function."""
+    names = {id_: problem["family"] or problem["group"] for id_, problem in get_problems(result).items()}
+    return {id_: name for id_, name in names.items() if name}
 
 
 def get_problems(result: Result) -> dict[str, Any]:

@@ -38,9 +38,9 @@ def result_to_2(result: Record, _: Files) -> None:
     if not result.get("problems"):
         return
 
-    # At first, only mined tasks were grouped, by their function.
     for problem in result["problems"].values():
-        problem["group"] = problem.get("family") or problem.get("group") or ""
+        problem.setdefault("family", "")
+        problem.setdefault("group", "")
 
     settings = result.setdefault("settings", {})
     if settings.get("thinking_tokens"):  # 0.2 stored the limit that such replies did not have
@@ -99,7 +99,7 @@ def _convert_identity(record: Record, files: Files) -> None:
 def adopt_tasks(stored: Record, current: Record, tasks_digest: str) -> Record:
     """Finish `samples_to_2` once the tasks have been imported: return the stored provenance, comparable with today's.
 
-    If the tasks are the same, so are their prompts. All verdicts are outdated in any case, because the judge is unknown.
+    If the tasks are the same, so are their prompts. The verdicts are outdated anyway, as the judge is unknown.
 
     Args:
         tasks_digest: of the imported tasks as a whole, followed by that of their tools' schemas.

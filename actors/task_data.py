@@ -15,12 +15,12 @@ import ray
 from haloforge.actors.cluster import Cluster, Node, run_on_node
 from haloforge.actors.folders import CHUNK_BYTES, read_folder
 from haloforge.core.records import Database, ImageFile, Task
+from haloforge.judge import images as image_files
 from haloforge.judge import sandbox
 from haloforge.judge.kinds.project.rechecking import Rechecker
 from haloforge.judge.kinds.project.stored import locate_project, locate_sent_project, read_project
 from haloforge.judge.kinds.project.suites import SuitePool
 from haloforge.judge.kinds.sql import databases
-from haloforge.judge.tasks import image_files
 
 log = logging.getLogger("haloforge")
 

@@ -16,10 +16,10 @@ from pathlib import Path
 from haloforge.benchmark.own_answers import read_own_answers
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, Turn
+from haloforge.judge.images import make_white_image
 from haloforge.judge.importers.conversations import parse_sft_row
 from haloforge.judge.languages import get_title
 from haloforge.judge.profiles import FUNCTION_ENDS, PYTHON_STOP
-from haloforge.judge.tasks.image_files import make_white_image
 from haloforge.judge.tasks.prompts import format_prompt_row, name_function
 
 Question = tuple[Task, Form]

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from haloforge.commands.columns import Columns, parse_columns
 from haloforge.commands.options import AsJson, Debug, collect_settings
 from haloforge.commands.repeated_options import StrictCommand
 from haloforge.core import paths
@@ -69,8 +70,10 @@ def verify(
     output: Annotated[str | None, typer.Option(help="JSONL file for the verdicts (standard output)")] = None,
     verifier: Annotated[str, typer.Option(help="name from `haloforge verifiers list`, or file.py:name")] = "auto",
     prompts: Annotated[
-        str | None, typer.Option("--tasks", "--prompts", help="the answers' tasks: file, folder, pattern or hub id")
+        list[str] | None,
+        typer.Option("--tasks", "--prompts", help="the answers' tasks: file, folder, pattern or hub id (repeatable)"),
     ] = None,
+    column: Columns = None,
     language: Annotated[str | None, typer.Option(help="language of the source file or standard input")] = None,
     args: Annotated[list[str] | None, typer.Option(help="set a verifier argument: run_after_compile=true")] = None,
     skip_bad: Annotated[
@@ -101,13 +104,14 @@ def verify(
             source,
             input,
             language=language,
-            prompts=prompts,
+            prompts=prompts or (),
             kind=verifier,
             settings=settings,
             skip_bad=skip_bad,
             cluster=cluster,
             checks=checks,
             cache=not no_cache,
+            columns=parse_columns(column),
         )
         prints_one_verdict = source is not None and is_single_answer(source) and output is None
         stage = asyncio.run(run_job(job, output, no_cache, quiet, single=prints_one_verdict, as_json=as_json))

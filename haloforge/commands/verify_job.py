@@ -15,6 +15,7 @@ from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.core.texts import decode_text
 from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.importers.replies import has_fences
 from haloforge.judge.importers.sources.files import is_row_file, log_progress
 from haloforge.judge.importers.sources.sources import find_source, is_hub_name
 from haloforge.judge.judge import Judge
@@ -22,7 +23,7 @@ from haloforge.judge.provenance import Provenance, digest_values
 from haloforge.judge.tasks.answers import RowAnswer, UnusableRow, read_answers
 from haloforge.judge.tasks.bad_rows import BadRows, EarlyNotice
 from haloforge.judge.tasks.prompts import read_prompts
-from haloforge.judge.tasks.typed import has_fences, make_answer, open_notebook, read_cases, read_tests
+from haloforge.judge.tasks.typed import make_answer, open_notebook, read_cases, read_tests
 from haloforge.judge.verifiers.base import format_reasons
 from haloforge.judge.verifiers.cache_keys import serialise_deciding_fields
 from haloforge.judge.verifiers.describing import describe_judging
@@ -99,13 +100,14 @@ def prepare_job(
     source: str | None,
     input: str | None,
     language: str | None,
-    prompts: str | None,
+    prompts: Sequence[str],
     kind: str,
     settings: dict[str, Any],
     skip_bad: bool,
     cluster: str | None,
     checks: TypedChecks = TypedChecks(),
     cache: bool = True,
+    columns: dict[str, str] | None = None,
 ) -> VerifyJob:
     """Read and check the input. Raises BadInput or MissingTool before any work begins."""
     if (source is None) == (input is None):
@@ -119,6 +121,8 @@ def prepare_job(
     if source is not None and is_single_answer(source):
         if prompts:
             raise BadInput("--prompts works with --input only, because a source file names no task: leave it out")
+        if columns:
+            raise BadInput("--column works with --input only, because a source file has no columns: leave it out")
         answers = [_read_source(source, language, checks)]
     else:
         if checks:
@@ -132,8 +136,9 @@ def prepare_job(
         path = find_source(input or source or "", "input")
         unread = judge.keep_unread
         bad_rows = BadRows(skip_bad, SKIP_BAD_HINT)
-        tasks = read_prompts(find_source(prompts, "prompts"), keep_unread=unread, bad=bad_rows) if prompts else ()
-        answers = read_answers(path, tasks, bad.append, keep_unread=unread)
+        task_files = [find_source(name, "prompts") for name in prompts]
+        tasks = read_prompts(task_files, keep_unread=unread, bad=bad_rows, columns=columns)
+        answers = read_answers(path, tasks, bad.append, keep_unread=unread, columns=columns)
 
         if bad and not skip_bad:
             reported = bad if answers else bad[:1]

@@ -14,6 +14,7 @@ from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
 from haloforge.judge.importers.conversations import parse_sft_row
 from haloforge.judge.importers.folders.layouts import has_tasks, read_folder
+from haloforge.judge.importers.guesses.images import parse_images, rebase_paths
 from haloforge.judge.importers.guesses.sql import is_sql_row, rebase_database
 from haloforge.judge.importers.shapes import find_set_format, report_sets
 from haloforge.judge.importers.shapes.image_questions import gather_images
@@ -22,7 +23,6 @@ from haloforge.judge.importers.sources.sources import find_base_folder, find_sou
 from haloforge.judge.kinds.project.keys import hide_project_keys
 from haloforge.judge.kinds.project.places import rebase_project
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.image_files import parse_images, rebase_paths
 from haloforge.judge.tasks.prompts import add_solution, parse_prompt, parse_task
 
 SPLIT_COMMAND = "data split"

@@ -16,6 +16,7 @@ from haloforge.core.records import Task
 from haloforge.data.prepare import tasks
 from haloforge.data.sets import SETS
 from haloforge.judge.importers.field_use import FieldRecord
+from haloforge.judge.importers.guesses.images import parse_images
 from haloforge.judge.importers.shapes import find_set_format, translate_row
 from haloforge.judge.importers.sources.files import is_data_file
 from haloforge.judge.importers.sources.sources import (
@@ -26,7 +27,6 @@ from haloforge.judge.importers.sources.sources import (
     name_source,
     read_source_rows,
 )
-from haloforge.judge.tasks.image_files import parse_images
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
 
 IMAGE_SETS = tuple(name for name, data in SETS.items() if data.has_images)

@@ -24,7 +24,8 @@ from haloforge.data.hub import HubSource, fetch_file, fetch_files
 from haloforge.data.reasons import Reasons
 from haloforge.data.sets import SETS, DataSet
 from haloforge.judge.answers.extract import extract_code
-from haloforge.judge.importers.guesses.messages import format_messages, is_conversation, parse_turns
+from haloforge.judge.importers.guesses.images import rebase_paths
+from haloforge.judge.importers.guesses.messages import is_conversation, parse_turns
 from haloforge.judge.importers.sources.data_sets import is_saved_set
 from haloforge.judge.importers.sources.files import Row, is_data_file, read_rows
 from haloforge.judge.importers.sources.sources import (
@@ -33,7 +34,7 @@ from haloforge.judge.importers.sources.sources import (
     list_source_files,
     read_source_rows,
 )
-from haloforge.judge.tasks.image_files import rebase_paths
+from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, add_solution, format_prompt_row, parse_prompt
 
 log = logging.getLogger("haloforge")

@@ -14,10 +14,10 @@ from haloforge.data.files import extract_question, read_all_rows
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.importers.conversations import parse_sft_row
+from haloforge.judge.importers.guesses.images import parse_images
 from haloforge.judge.importers.sources.files import Row, log_progress
 from haloforge.judge.importers.sources.sources import find_base_folder
 from haloforge.judge.profiles import get_profile
-from haloforge.judge.tasks.image_files import parse_images
 from haloforge.judge.tasks.prompts import add_solution, parse_prompt
 from haloforge.judge.tasks.sft_rows import SftRow
 

@@ -18,9 +18,9 @@ from haloforge.config import RaftConfig
 from haloforge.core.gaps import Gap
 from haloforge.core.records import SampleRequest, Task
 from haloforge.judge.answers.extract import remove_thoughts
-from haloforge.judge.importers.guesses.messages import format_server_messages
+from haloforge.judge.images import read_image
 from haloforge.judge.importers.guesses.plain import format_calls
-from haloforge.judge.tasks.image_files import read_image
+from haloforge.judge.messages import format_server_messages
 from haloforge.model.infill_cutting import cut_middle
 from haloforge.model.plain_format import PLAIN_STOP
 from haloforge.model.rendering import build_conversation, format_plain_prompt

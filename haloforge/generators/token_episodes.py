@@ -17,7 +17,7 @@ from haloforge.generators.episodes import (
     play_episode,
     read_attempt,
 )
-from haloforge.judge.importers.guesses.messages import add_thought
+from haloforge.judge.messages import add_thought
 from haloforge.judge.tools.runner import Tools
 from haloforge.model import rendering
 from haloforge.model.tool_calls import CallParser

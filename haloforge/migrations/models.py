@@ -22,9 +22,26 @@ def to_2(record: Record, files: Files) -> None:
     if not files.exists("prompt_format.json"):
         record |= {"system_prompt": None, "chat_template_kwargs": {}} | _read_settings_of_training(files.folder)
     record.setdefault("texts_only", False)
+    record.setdefault("tells_language", _was_told_language(files))
 
     if files.exists("adapter_config.json") and not files.exists("project_form.json"):
         files.write("project_form.json", json.dumps({"project_form": "quoted"}))  # the only form up to 0.2.0
+
+
+def _was_told_language(files: Files) -> bool:
+    """Up to 0.6.0, training named a task's language only with `generation.tell_language`.
+
+    A published model has no such habit, so it gets the hint.
+    """
+    import yaml
+
+    with suppress(OSError, yaml.YAMLError, KeyError, TypeError):  # an SFT, or a model that has left its run
+        if _TRAINED_MODEL.fullmatch(files.folder.name):
+            settings = yaml.safe_load(files.folder.with_name("resolved_config.yaml").read_bytes())
+            return bool(settings["generation"]["tell_language"])
+
+    signs = ("adapter_config.json", "project_form.json", "prompt_format.json")
+    return not (any(map(files.exists, signs)) or _TRAINED_MODEL.fullmatch(files.folder.name))
 
 
 def _read_settings_of_training(model: Path) -> Record:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import re
+from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -39,6 +40,8 @@ class PromptFormat:
     """An adapter's template, if it differs from its base's."""
     texts_only: bool = False
     """Whether the model has learnt to continue texts, and no conversations."""
+    hidden: tuple[str, ...] = ()
+    """("language",) for a model that was trained without being told the language of its answers."""
 
 
 def inherit_prompt_format(config: ConfigT, start: StartPoint) -> ConfigT:
@@ -85,8 +88,10 @@ def was_trained(start: StartPoint) -> bool:
     return bool(start.adapter_dir or (model / FORM_FILE).exists() or _TRAINED_MODEL.fullmatch(model.name))
 
 
-def record_prompt_format(model: Path, config: RaftConfig | SftConfig, texts_only: bool = False) -> None:
-    """Write the format into the folder of a model that was just trained with these settings."""
+def record_prompt_format(
+    model: Path, config: RaftConfig | SftConfig, texts_only: bool = False, hidden: Collection[str] = ()
+) -> None:
+    """Write the format into the folder of a model that was just trained with these settings and this form of prompts."""
     record_form(model, config.generation.project_form)
     if config.model.chat_template:
         write_text(model / TEMPLATE_FILE, config.model.chat_template)
@@ -95,6 +100,7 @@ def record_prompt_format(model: Path, config: RaftConfig | SftConfig, texts_only
         "system_prompt": config.generation.system_prompt,
         "chat_template_kwargs": config.model.model_dump(mode="json")["chat_template_kwargs"],
         "texts_only": texts_only,
+        "tells_language": "language" not in hidden,
     }
     write_text(model / MODEL_RECORD_FILE, format_json(migrations.MODEL.stamp(seal_secrets(record, keep=True))) + "\n")
 
@@ -121,7 +127,8 @@ def _read_record(model: Path) -> PromptFormat:
             f"{model / MODEL_RECORD_FILE} is damaged; expected system_prompt and chat_template_kwargs. Copy it "
             "again, or delete it and give these settings yourself"
         )
-    return PromptFormat(system_prompt, variables, texts_only=bool(record.get("texts_only")))
+    hidden = () if record.get("tells_language", True) else ("language",)
+    return PromptFormat(system_prompt, variables, texts_only=bool(record.get("texts_only")), hidden=hidden)
 
 
 def _find_changed_tokens(adapter: Path, base: Path, template: str) -> dict[str, str]:

@@ -1,7 +1,7 @@
 """Detects vision models, counts the tokens that their images take, and prepares image inputs for the trainer.
 
 The engine does its own image processing, and gets one placeholder token for each image. Loading a task's images is in
-haloforge/judge/tasks/image_files.py.
+haloforge/judge/images.py.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.records import ImageFile, Seen, Task
-from haloforge.judge.tasks.image_files import open_image, read_image_size
+from haloforge.judge.images import open_image, read_image_size
 from haloforge.model.metadata import read_config
 
 MODELS_WITHOUT_TORCHVISION = {"idefics3", "smolvlm", "paligemma", "blip-2", "phi3_v", "molmo", "ovis", "keye"}

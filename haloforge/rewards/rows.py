@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from haloforge.core.records import Task
-from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.importers.sources.sources import find_source
 from haloforge.judge.kinds.sql.verifier import SqlVerifier
-from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
+from haloforge.judge.messages import format_messages
+from haloforge.judge.tasks.prompts import finish_prompt, format_prompt_row, read_prompts
+
+Sources = str | Path | Sequence[str | Path]
 
 
-def load_rows(prompts: str | Path) -> list[Row]:
+def load_rows(prompts: Sources, columns: Mapping[str, str] | None = None) -> list[Row]:
     """Return the tasks of a prompt file as rows for `datasets.Dataset.from_list`.
 
     `prompt` is a list of messages, so that trainers apply the chat template. The other columns are the task's own;
@@ -23,7 +26,7 @@ def load_rows(prompts: str | Path) -> list[Row]:
 
     Raises what `read_tasks` raises.
     """
-    rows = [{**make_task_row(task), "prompt": make_messages(task)} for task in read_tasks(prompts)]
+    rows = [{**make_task_row(task), "prompt": make_messages(task)} for task in read_tasks(prompts, columns)]
     names = dict.fromkeys(name for row in rows for name in row)
     return [{name: _encode_cell(name, row.get(name)) for name in names} for row in rows]
 
@@ -32,14 +35,18 @@ def _encode_cell(name: str, value: Any) -> Any:
     return json.dumps(value) if isinstance(value, list | dict) and name != "prompt" else value
 
 
-def read_tasks(prompts: str | Path) -> list[Task]:
-    """Read the tasks of a file, dropping SQL tasks whose reference query fails or returns no rows.
+def read_tasks(prompts: Sources, columns: Mapping[str, str] | None = None) -> list[Task]:
+    """Read the tasks of one file or several, as a run asks them. `columns` is as for `read_prompts`.
+
+    SQL tasks whose reference query fails or returns no rows are dropped.
 
     Raises:
         BadInput: the file is missing, a row is not a task, or rows lack tests without being marked as compile-only.
     """
-    tasks = read_prompts(find_source(str(prompts), "prompts"), "refuse")
-    return SqlVerifier(allow_weak=True).drop_unusable(tasks, prompts)
+    names = [str(prompts)] if isinstance(prompts, str | Path) else list(map(str, prompts))
+    sources = [find_source(name, "prompts") for name in names]
+    tasks = [finish_prompt(task) for task in read_prompts(sources, "refuse", columns=columns)]
+    return SqlVerifier(allow_weak=True).drop_unusable(tasks, ", ".join(names))
 
 
 def make_task_row(task: Task) -> Row:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import Any
 
 from haloforge.core.records import MATH, UNDECIDED, VerifyResult
@@ -19,7 +18,7 @@ from haloforge.judge.importers.guesses.final_answers import read_ground_truth
 from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.importers.shapes import find_set_format
 from haloforge.judge.importers.sources.files import Row, parse_structure
-from haloforge.rewards.rows import make_messages, make_task_row, read_tasks
+from haloforge.rewards.rows import Sources, make_messages, make_task_row, read_tasks
 from haloforge.rewards.settings import RewardSettings
 
 _VERL_ARGUMENTS = ("reward_router_address", "reward_model_tokenizer")
@@ -109,7 +108,9 @@ def _is_task(row: Row) -> bool:
     return any(row.get(name) for name in _TASK_FIELDS) or find_set_format(row) is not None
 
 
-def load_verl_rows(prompts: str | Path, data_source: str = "haloforge") -> list[Row]:
+def load_verl_rows(
+    prompts: Sources, data_source: str = "haloforge", columns: Mapping[str, str] | None = None
+) -> list[Row]:
     """Return a prompt file's tasks as verl rows: `Dataset.from_list(load_verl_rows(…)).to_parquet(…)`.
 
     Raises what `read_tasks` raises.
@@ -122,5 +123,5 @@ def load_verl_rows(prompts: str | Path, data_source: str = "haloforge") -> list[
             "reward_model": {"style": "rule", "ground_truth": json.dumps(make_task_row(task))},
             "extra_info": {"index": index},
         }
-        for index, task in enumerate(read_tasks(prompts))
+        for index, task in enumerate(read_tasks(prompts, columns))
     ]

@@ -24,7 +24,7 @@ from haloforge.core.records import Form, Task
 from haloforge.data.image_tasks import IMAGE_SETS, load_image_tasks, write_tasks
 from haloforge.data.prepare import tasks
 from haloforge.data.sets import SETS
-from haloforge.judge.tasks.image_files import open_image
+from haloforge.judge.images import open_image
 from haloforge.judge.tasks.prompts import read_prompts
 from tests.support.fakes import judged
 from tests.support.hub import hub

@@ -17,7 +17,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import ToolCall, ToolUse, TrainingExample, Turn
 from haloforge.export import job
 from haloforge.export.modelfile import build_modelfile
-from haloforge.judge.importers.guesses.messages import format_messages
+from haloforge.judge.messages import format_messages
 from haloforge.model.checkpoint import find_model
 from haloforge.model.prompt_format import record_prompt_format
 from haloforge.model.rendering import format_conversation, load_tokenizer, render_example, shows_schemas

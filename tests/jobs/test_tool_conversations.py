@@ -16,7 +16,7 @@ from haloforge.jobs.preparation.references import collect_references
 from haloforge.jobs.preparation.sft import prepare_sft
 from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, read_few_shot
 from haloforge.judge.importers.conversations import parse_sft_row
-from haloforge.judge.importers.guesses.messages import format_server_messages
+from haloforge.judge.messages import format_server_messages
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt
 from haloforge.model.rendering import load_tokenizer, render_task
 from haloforge.model.tool_results import ResultEncoder

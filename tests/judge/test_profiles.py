@@ -9,10 +9,10 @@ import pytest
 
 from haloforge.core.errors import BadInput
 from haloforge.data.stats import describe_file
+from haloforge.judge.compare import find_rule, matches_expected
 from haloforge.judge.importers.conversations import parse_sft_row
 from haloforge.judge.judge import close_judges, get_judge
 from haloforge.judge.profiles import C_DEMO, GEOQUERY, PROFILES
-from haloforge.judge.tasks.compare import find_rule, matches_expected
 from haloforge.judge.tasks.prompts import add_solution, compute_content_digest, format_prompt_row, parse_task
 from tests.support.set_rows import FUNCTION_ROWS, MESSAGES, PROGRAM_ROWS
 

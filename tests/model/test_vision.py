@@ -14,7 +14,7 @@ from haloforge.core.records import SampleRequest, Seen, Task, TrainingExample
 from haloforge.engine.engine import VllmEngine
 from haloforge.engine.settings import EngineSettings
 from haloforge.engine.sync_check import rms_difference
-from haloforge.judge.tasks.image_files import open_image
+from haloforge.judge.images import open_image
 from haloforge.model.rendering import load_tokenizer, render_prompt, render_text
 from haloforge.model.vision import ImageTokenCounter, require_vision_model
 from haloforge.trainer.model_trainer import ModelTrainer

@@ -12,7 +12,7 @@ import urllib.request
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
-from haloforge.judge.importers.guesses.messages import format_messages, format_server_messages
+from haloforge.judge.messages import format_messages, format_server_messages
 
 MAX_TOKENS = 96
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from haloforge.core.records import ImageFile
-from haloforge.judge.tasks.image_files import parse_images
+from haloforge.judge.importers.guesses.images import parse_images
 
 TEMPLATE = (
     "{% for m in messages %}<|{{ m['role'] }}|>{% if m['content'] is string %}{{ m['content'] }}{% else %}"

@@ -38,8 +38,8 @@ from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.sampling import RolloutRunner
 from haloforge.generators.base import NoAnswer, make_sample
 from haloforge.judge.answers.extract import extract_code
-from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.judge import Judge
+from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, name_function
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage

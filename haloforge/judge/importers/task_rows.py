@@ -15,10 +15,11 @@ from typing import Literal
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import MIN_CPU_S, REWARD_KIND
+from haloforge.judge import compare
 from haloforge.judge.importers import shapes
 from haloforge.judge.importers.columns import Columns, map_columns
 from haloforge.judge.importers.field_use import FieldRecord
-from haloforge.judge.importers.guesses import checks, fields, final_answers, questions, sql
+from haloforge.judge.importers.guesses import checks, fields, final_answers, images, questions, sql
 from haloforge.judge.importers.guesses.field_names import EVALUATION_KEY, OWN_FIELDS
 from haloforge.judge.importers.guesses.line_repairs import REPAIR_FIELDS, import_repair
 from haloforge.judge.importers.guesses.plain import convert_types, drop_table_nulls, make_plain_row
@@ -28,7 +29,6 @@ from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.kinds.project import places
 from haloforge.judge.kinds.project.keys import hide_project_keys
 from haloforge.judge.profiles import PROFILES
-from haloforge.judge.tasks import compare, image_files
 
 KeepUnread = bool | Literal["all"]
 """How much of a row is left to a custom verifier.
@@ -198,8 +198,8 @@ def _import_checks(row: Row, own: Row, plain: Row, folder: Path, record: FieldRe
     record.keep("tests_kind")
 
     if "images" in own:
-        read_fields += image_files.IMAGE_FIELDS
-        kind_fields = image_files.import_answers(row, record)
+        read_fields += images.IMAGE_FIELDS
+        kind_fields = images.import_answers(row, record)
     elif answer_field := final_answers.find_answer_field(row):
         read_fields += (answer_field, "metric")
         kind_fields = final_answers.import_answers(row, answer_field, own["prompt"], record)
@@ -227,11 +227,11 @@ def _import_id(row: Row, record: FieldRecord) -> str:
 
 
 def _import_images(row: Row, folder: Path, record: FieldRecord) -> Row:
-    images = image_files.parse_images(row, folder)
-    if not images:
+    files = images.parse_images(row, folder)
+    if not files:
         return {}
     record.note("images", "image", "images")
-    return {"images": [{"path": image.path, "digest": image.digest} for image in images]}
+    return {"images": [{"path": image.path, "digest": image.digest} for image in files]}
 
 
 def _import_settings(row: Row, record: FieldRecord) -> Row:

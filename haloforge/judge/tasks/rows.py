@@ -13,8 +13,8 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Checker, ImageFile, Origin, Task, ToolCall, ToolUse, Turn
-from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks import packing
 from haloforge.judge.tasks.kind_rows import KIND_ROWS
 from haloforge.judge.tasks.strict import drop_missing, take, take_list, take_record

@@ -13,6 +13,7 @@ from haloforge.core.texts import decode_text
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.guesses.checks import CASE_FIELDS
 from haloforge.judge.importers.guesses.sql import rebase_database
+from haloforge.judge.importers.replies import has_fences
 from haloforge.judge.importers.sources.files import Row, is_row_file, parse_structure, read_rows
 from haloforge.judge.tasks.prompts import parse_task
 
@@ -46,11 +47,6 @@ def open_notebook(text: str) -> str:
             source = cell.get("source") or ""  # a text, or a list of lines
             code += "".join(map(str, source)) + "\n"
     return re.sub(r"^(?:%{1,2}|!)[A-Za-z].*", "", code, flags=re.M)
-
-
-def has_fences(answer: str) -> bool:
-    """Return whether the answer has fences. If they are only in a program's strings, extraction leaves it intact."""
-    return re.search(r"^[ \t]*(?:```|~~~)", answer, re.M) is not None
 
 
 def read_cases(inputs: Sequence[str], outputs: Sequence[str]) -> Row:

@@ -11,11 +11,11 @@ from pathlib import Path
 from haloforge.core.files import format_json_line, replace_file
 from haloforge.core.records import Task, Turn
 from haloforge.judge.importers.guesses.field_names import OWN_FIELDS
-from haloforge.judge.importers.guesses.messages import format_messages
 from haloforge.judge.importers.guesses.sql import rebase_database
 from haloforge.judge.importers.guesses.stated_output import find_stated_output
 from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.kinds.project import places
+from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks.rows import write_content
 
 _FLATTENED_KEYS = ("before", "tool_turns", "reference_turns")

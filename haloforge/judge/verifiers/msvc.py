@@ -17,11 +17,11 @@ from haloforge.core import records as r
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Case, Task, VerifyResult
+from haloforge.judge import compare
 from haloforge.judge.answers.assemble import SOURCE_FILES
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.answers.extract import find_foreign_fences
 from haloforge.judge.languages.gnu.build import has_main
-from haloforge.judge.tasks import compare
 from haloforge.judge.verifiers.base import Verifier, make_printable, refuse_answers
 from haloforge.judge.verifiers.limits import compute_wall_limit_s
 from haloforge.judge.verifiers.remote import TRANSFER_S, CommandResult, SshFault, WindowsMachine

@@ -9,8 +9,8 @@ from typing import Any
 from haloforge.core import records as r
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Case, Task, VerifyResult
+from haloforge.judge import compare
 from haloforge.judge.answers.assemble import Program, assemble_program
-from haloforge.judge.tasks import compare
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import make_printable
 from haloforge.judge.verifiers.rewards import RewardLevel

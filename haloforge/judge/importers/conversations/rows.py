@@ -23,8 +23,6 @@ from haloforge.judge.importers.guesses.fields import read_first_field
 from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
     THOUGHT_FIELDS,
-    add_thought,
-    format_messages,
     is_conversation,
     split_tool_turns,
 )
@@ -32,6 +30,7 @@ from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS, parse_sche
 from haloforge.judge.importers.shapes import find_set_format
 from haloforge.judge.importers.sources.files import Row, parse_structure
 from haloforge.judge.kinds.project.places import write_reference_answer
+from haloforge.judge.messages import add_thought, format_messages
 from haloforge.judge.tasks.prompts import (
     add_solution,
     name_function,

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ToolCall, Turn
-from haloforge.judge.importers.guesses.tool_use import format_call, parse_calls
+from haloforge.judge.importers.guesses.tool_use import parse_calls
 from haloforge.judge.importers.sources.files import shorten
+from haloforge.judge.messages import add_thought
 
 _CALLERS = ("function_call", "tool_call")
 """In ShareGPT's form, these speakers are the assistant, and their text is its calls as JSON."""
@@ -104,14 +105,6 @@ def read_weight(message: Mapping[str, Any]) -> float:
     return weight
 
 
-def add_thought(answer: str, thought: Any) -> str:
-    """Put the thought in front of `answer`, unless that has one already."""
-    if not isinstance(thought, str) or not thought.strip() or "</think>" in answer:
-        return answer
-    bare_thought = thought.strip().removeprefix("<think>").removesuffix("</think>").strip()
-    return f"<think>\n{bare_thought}\n</think>\n\n{answer}"
-
-
 def ends_with_answer(value: Any) -> bool:
     """Return whether the last turn is the assistant's, in a list of messages or in a rendered chat template."""
     if is_conversation(value):
@@ -181,42 +174,3 @@ def _join_parts(parts: list[Any], where: str) -> tuple[str, str]:
 
 def _is_text(part: Any) -> bool:
     return isinstance(part, Mapping) and isinstance(part.get("text"), str)
-
-
-def format_messages(turns: Iterable[Turn]) -> list[dict[str, Any]]:
-    """Return the messages as a chat template takes them."""
-    messages = []
-    for turn in turns:
-        calls = [format_call(call) for call in turn.calls]
-        optional = {"tool_calls": calls, "name": turn.tool_name, "tool_call_id": turn.call_id}
-        messages.append({"role": turn.role, "content": turn.text} | {k: v for k, v in optional.items() if v})
-    return messages
-
-
-def format_server_messages(turns: Iterable[Turn]) -> list[dict[str, Any]]:
-    """Return the messages as OpenAI's protocol wants them: each call has an id, and its arguments as a text."""
-    messages = format_messages(add_call_ids(turns))
-    for message in messages:
-        for call in message.get("tool_calls", ()):
-            call["function"]["arguments"] = json.dumps(call["function"]["arguments"], ensure_ascii=False)
-    return messages
-
-
-def add_call_ids(turns: Iterable[Turn]) -> list[Turn]:
-    """Give an id to each call that has none, and to its result. Servers and some chat templates pair them by it."""
-    linked = []
-    open_ids = [""]
-    for number, turn in enumerate(turns):
-        if turn.calls:
-            open_ids = [call.id or make_call_id(number, index) for index, call in enumerate(turn.calls)]
-            calls = tuple(replace(call, id=id_) for call, id_ in zip(turn.calls, open_ids, strict=True))
-            turn = replace(turn, calls=calls)
-        elif turn.role == "tool":
-            next_id = open_ids.pop(0) if len(open_ids) > 1 else open_ids[0]
-            turn = replace(turn, call_id=turn.call_id or next_id)
-        linked.append(turn)
-    return linked
-
-
-def make_call_id(message_number: int, index: int) -> str:
-    return f"c{message_number:05}{index:03}"  # Mistral wants nine letters or digits

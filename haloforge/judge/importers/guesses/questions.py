@@ -12,7 +12,6 @@ from haloforge.judge.importers.guesses import fields
 from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
     ends_with_answer,
-    format_messages,
     is_conversation,
     parse_turns,
     split_tool_turns,
@@ -21,6 +20,7 @@ from haloforge.judge.importers.guesses.templates import END_MARKS, unwrap_prompt
 from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS, parse_schemas
 from haloforge.judge.importers.shapes.image_questions import read_question
 from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.judge.messages import format_messages
 
 _SYSTEM_FIELDS = ("system", "system_prompt")
 

@@ -1,4 +1,4 @@
-"""Reads and writes a row's function schemas and a message's tool calls, in the formats of OpenAI and ShareGPT."""
+"""Reads a row's function schemas and a message's tool calls, in the formats of OpenAI and ShareGPT."""
 
 from __future__ import annotations
 
@@ -46,9 +46,3 @@ def _parse_call(call: Any, where: str) -> ToolCall:
     if not isinstance(arguments, dict):
         raise BadInput(f"{where}: the arguments of {function['name']} are {shorten(arguments)}; expected a JSON object")
     return ToolCall(function["name"], json.dumps(arguments, ensure_ascii=False, default=str), str(call.get("id") or ""))
-
-
-def format_call(call: ToolCall) -> dict[str, Any]:
-    """Return the call as a chat template takes it: with its arguments as a dict."""
-    function = {"name": call.name, "arguments": json.loads(call.arguments)}
-    return {"type": "function", "function": function} | ({"id": call.id} if call.id else {})

@@ -11,16 +11,12 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.fields import read_first_field
-from haloforge.judge.importers.guesses.messages import (
-    CONVERSATION_FIELDS,
-    format_messages,
-    is_conversation,
-    parse_turns,
-)
+from haloforge.judge.importers.guesses.images import is_image_name
+from haloforge.judge.importers.guesses.messages import CONVERSATION_FIELDS, is_conversation, parse_turns
 from haloforge.judge.importers.guesses.options import find_options, list_right_answers
 from haloforge.judge.importers.shapes.common import drop_fields, read_text_field
 from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
-from haloforge.judge.tasks.image_files import is_image_name
+from haloforge.judge.messages import format_messages
 
 _OPTION_LIST_FIELDS = ("options", "choices")
 _OPTION_COLUMN_PATTERNS = ("{}", "choice_{}", "option_{}")

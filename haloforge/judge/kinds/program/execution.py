@@ -7,10 +7,10 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import PASSED, Answer, Case, Task, VerifyResult
+from haloforge.judge import compare
 from haloforge.judge.importers.guesses.checks import import_case
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.sandbox import Sandbox
-from haloforge.judge.tasks import compare
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.builds import Language
 from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE

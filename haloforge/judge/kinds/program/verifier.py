@@ -22,7 +22,7 @@ from haloforge.core import records as r
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Case, Checker, Task, VerifyResult
-from haloforge.judge import sandbox
+from haloforge.judge import compare, sandbox
 from haloforge.judge.answers.assemble import SOURCE_FILES, Program
 from haloforge.judge.answers.assemble.gaps import place_answer
 from haloforge.judge.answers.detect import languages_of, parse_language
@@ -32,7 +32,6 @@ from haloforge.judge.kinds.program import checkers
 from haloforge.judge.kinds.project.verifier import ProjectVerifier
 from haloforge.judge.languages.python.build import make_python_row
 from haloforge.judge.sandbox import MIB, Limits, Outcome, Sandbox
-from haloforge.judge.tasks import compare
 from haloforge.judge.tasks.writing import compute_content_digest
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import Verifier, classify_ending, make_printable, refuse_answers

@@ -45,6 +45,7 @@ from haloforge.judge import sandbox
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.answers.extract import explain_no_code
+from haloforge.judge.compare import find_rule
 from haloforge.judge.importers.sources.files import log_progress
 from haloforge.judge.kinds.project.verifier import NOT_SPLIT, ProjectVerifier
 from haloforge.judge.kinds.python import plan as plans
@@ -65,7 +66,6 @@ from haloforge.judge.profiles import get_profile
 from haloforge.judge.sandbox import MIB, Flavour, Limits
 from haloforge.judge.sandbox.waiting import MAX_SLOWDOWN
 from haloforge.judge.tasks.bad_rows import EarlyNotice
-from haloforge.judge.tasks.compare import find_rule
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import IdleSandboxes, Verifier, format_reasons, make_printable, refuse_answers
 from haloforge.judge.verifiers.limits import check_reference, compute_reference_limit, compute_wall_limit_s

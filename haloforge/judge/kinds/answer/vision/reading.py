@@ -20,7 +20,7 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.fingerprints import fingerprint
 from haloforge.core.records import ImageFile
-from haloforge.judge.tasks.image_files import open_image
+from haloforge.judge.images import open_image
 
 _OCR_PACKAGES = ("rapidocr", "onnxruntime")
 _MAX_OCR_PIXELS = 4_000_000

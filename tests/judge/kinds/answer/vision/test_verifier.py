@@ -250,7 +250,7 @@ def picture(tmp_path, home):
     image = pytest.importorskip("PIL.Image")
     from PIL import ImageDraw, ImageFont
 
-    from haloforge.judge.tasks.image_files import parse_images
+    from haloforge.judge.importers.guesses.images import parse_images
 
     drawn = image.new("RGB", (64, 64), "white")
     ImageDraw.Draw(drawn).text((16, 16), "47", font=ImageFont.load_default(24), fill="black")

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.tasks.compare import explain_unusable, matches_expected, parse_rule
+from haloforge.judge.compare import explain_unusable, matches_expected, parse_rule
 
 
 @pytest.mark.parametrize(

@@ -10,8 +10,8 @@ import pytest
 from PIL import Image
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.tasks import image_files
-from haloforge.judge.tasks.image_files import open_image, read_image_size
+from haloforge.judge import images as image_files
+from haloforge.judge.images import open_image, read_image_size
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt, read_prompts
 
 

@@ -15,8 +15,8 @@ import ray
 from haloforge.actors.cluster import Cluster, Node, run_on_node
 from haloforge.actors.folders import CHUNK_BYTES, read_folder
 from haloforge.core.records import Database, ImageFile, Task
-from haloforge.judge import images as image_files
 from haloforge.judge import sandbox
+from haloforge.judge.images import find_missing, read_image, store_images
 from haloforge.judge.kinds.project.rechecking import Rechecker
 from haloforge.judge.kinds.project.stored import locate_project, locate_sent_project, read_project
 from haloforge.judge.kinds.project.suites import SuitePool
@@ -104,19 +104,19 @@ async def send_images(cluster: Cluster, nodes: Iterable[Node], tasks: Iterable[T
 
     remote_nodes = {node.id: node for node in nodes if node.id != cluster.here.id}
     for node in remote_nodes.values():
-        missing_indices = await run_on_node(node, "find images", image_files.find_missing, images)
+        missing_indices = await run_on_node(node, "find images", find_missing, images)
         missing = [images[index] for index in missing_indices]
         if missing:
             log.info("sending %d images to %s", len(missing), node)
         for files in _read_in_chunks(missing):
-            await run_on_node(node, "send images", image_files.store_images, files)
+            await run_on_node(node, "send images", store_images, files)
 
 
 def _read_in_chunks(missing: Sequence[ImageFile]) -> Iterator[list[bytes]]:
     """Yield the contents of the image files in lists of about CHUNK_BYTES."""
     files: list[bytes] = []
     for image in missing:
-        files.append(image_files.read_image(image))
+        files.append(read_image(image))
         if sum(map(len, files)) >= CHUNK_BYTES:
             yield files
             files = []

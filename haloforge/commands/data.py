@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Mapping
+from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
 from haloforge.commands import mining
+from haloforge.commands.columns import Columns, parse_columns
 from haloforge.commands.options import Debug, SkipBad, collect_settings
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES, BadInput
@@ -26,7 +28,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer(no_args_is_help=True)
 
-Rows = Annotated[str, typer.Argument(help="tasks or SFT rows: file, folder, pattern or hub id")]
+Rows = Annotated[list[str], typer.Argument(help="tasks or SFT rows: files, folders, patterns or hub ids")]
 Seed = Annotated[int, typer.Option(min=0, help="random seed")]
 Url = Annotated[str | None, typer.Option(help="address of the service (its usual one)")]
 AtOnce = Annotated[int | None, typer.Option(min=1, help="concurrent requests (8; ollama 1)")]
@@ -104,7 +106,7 @@ def format_reasons(what: str, counts: Counter[str], first: Mapping[str, str] | N
 
 @app.command()
 def split(
-    file: Rows,
+    files: Rows,
     held_out: Annotated[float, typer.Option(min=0, max=1, help="share of the rows that is held out")] = 0.1,
     validation: Annotated[
         float, typer.Option(min=0, max=1, help="share for validation.jsonl, which selects the checkpoint")
@@ -117,33 +119,34 @@ def split(
         str | None, typer.Option(help="folder for train.jsonl and heldout.jsonl (beside the file)")
     ] = None,
     seed: Seed = 0,
+    column: Columns = None,
     debug: Debug = False,
 ) -> None:
     """Split a file into training and held-out rows. Rows on one problem or function stay together."""
-    from haloforge.data.files import SPLIT_COMMAND, read_all_rows, write_selections
+    from haloforge.data.files import SPLIT_COMMAND, read_joined_rows, write_selections
     from haloforge.data.splitting import LEFT_OUT, SURPLUS, is_mined, split_mined_rows, split_rows
     from haloforge.judge.importers.sources.sources import find_base_folder, find_source, locate_outputs
 
     with exit_on_error(debug):
         if held_out + validation > 1:
             raise BadInput("--held-out and --validation are more than 1 together")
-        path = find_source(file, "input")
-        rows = read_all_rows(path)
+        sources = [find_source(name, "input") for name in files]
+        rows = read_joined_rows(sources, parse_columns(column))
 
         shares = {"train.jsonl": 1 - held_out - validation, "heldout.jsonl": held_out}
         if validation:
             shares["validation.jsonl"] = validation
         if all(map(is_mined, rows)):
-            parts = split_mined_rows(rows, find_base_folder(path), [*shares.values()], seed, functions)
+            parts = split_mined_rows(rows, find_base_folder(sources[0]), [*shares.values()], seed, functions)
         else:
-            parts = split_rows(rows, find_base_folder(path), [*shares.values()], seed)
+            parts = split_rows(rows, find_base_folder(sources[0]), [*shares.values()], seed)
 
-        folder = paths.resolve_output(output) if output else locate_outputs(file, path).parent
+        folder = paths.resolve_output(output) if output else locate_outputs(files[0], sources[0]).parent
         selections = {
             folder / name: [row for row, part in zip(rows, parts, strict=True) if part == number]
             for number, name in enumerate(shares)
         }
-        write_selections(selections, SPLIT_COMMAND, [path], optional=[folder / "validation.jsonl"])
+        write_selections(selections, SPLIT_COMMAND, sources, optional=[folder / "validation.jsonl"])
 
         for written_file, selected_rows in selections.items():
             show(f"{len(selected_rows)} rows: {paths.format_path(written_file)}")
@@ -155,21 +158,22 @@ def split(
 
 @app.command()
 def decontaminate(
-    file: Rows,
+    files: Rows,
     against: Annotated[list[str], typer.Option(help="data set, or file, that must not leak into it; may be repeated")],
     output: Annotated[str | None, typer.Option(help="file for what is left (NAME.clean.jsonl)")] = None,
     words: Annotated[int, typer.Option(min=3, help="words in a row that count as an overlap")] = 10,
+    column: Columns = None,
     debug: Debug = False,
 ) -> None:
     """Remove rows that overlap with evaluation data, and say which and why."""
-    from haloforge.data.files import find_leaking_rows, read_all_rows, write_selections
+    from haloforge.data.files import find_leaking_rows, read_joined_rows, write_selections
     from haloforge.judge.importers.sources.sources import find_base_folder, find_source, locate_outputs
 
     with exit_on_error(debug):
-        path = find_source(file, "input")
-        rows = read_all_rows(path)
-        leaks = find_leaking_rows(rows, find_base_folder(path), against, words)
-        beside = locate_outputs(file, path)
+        sources = [find_source(name, "input") for name in files]
+        rows = read_joined_rows(sources, parse_columns(column))
+        leaks = find_leaking_rows(rows, find_base_folder(sources[0]), against, words)
+        beside = locate_outputs(files[0], sources[0])
         clean_file = paths.resolve_output(output) if output else beside.with_name(f"{beside.stem}.clean.jsonl")
         dropped_file = clean_file.with_name(f"{clean_file.stem}.dropped.jsonl")
 
@@ -179,7 +183,7 @@ def decontaminate(
                 {**rows[index], "overlap": leak.reason, "overlaps_with": leak.measured_name}
                 for index, leak in leaks.items()
             ]
-        write_selections(selections, "data decontaminate", [path, *map(Path, against)], optional=[dropped_file])
+        write_selections(selections, "data decontaminate", [*sources, *map(Path, against)], optional=[dropped_file])
 
         show(f"{len(rows) - len(leaks)} of {len(rows)} rows are left: {paths.format_path(clean_file)}")
         if leaks:
@@ -187,24 +191,26 @@ def decontaminate(
 
 
 @app.command()
-def stats(file: Rows, debug: Debug = False) -> None:
-    """Count what a file has: languages, kinds of tests, lengths, repeated problems."""
+def stats(files: Rows, column: Columns = None, debug: Debug = False) -> None:
+    """Count what each file has: its fields and their use, languages, kinds of tests, lengths, repeated problems."""
     from haloforge.data.stats import describe_file
     from haloforge.judge.importers.sources.sources import find_source
 
     with exit_on_error(debug):
-        show(*describe_file(find_source(file, "input")))
+        for source in [find_source(name, "input") for name in files]:
+            show(*describe_file(source, parse_columns(column)))
 
 
 @app.command()
 def validate(
-    file: Annotated[str, typer.Argument(help="file or folder of tasks with references")],
+    files: Annotated[list[str], typer.Argument(help="files or folders of tasks with references")],
     verifier: Annotated[str, typer.Option(help="name from `haloforge verifiers list`")] = "auto",
     mutant_count: Annotated[int, typer.Option("--changes", min=0, help="mutants to test per reference solution")] = 12,
     output: Annotated[str | None, typer.Option(help="file for the findings (NAME.audit.jsonl)")] = None,
     max_workers: Annotated[int | None, typer.Option(min=1, help="answers verified at once (one per CPU)")] = None,
     packages: Annotated[str | None, typer.Option(help="packages that Python answers may import: numpy,attrs")] = None,
     args: Annotated[list[str] | None, typer.Option(help="set a verifier argument: cpu_s=5")] = None,
+    column: Columns = None,
     skip_bad: SkipBad = False,
     debug: Debug = False,
 ) -> None:
@@ -220,18 +226,18 @@ def validate(
     from haloforge.judge.tasks.prompts import add_solution, read_prompts, write_prompts
 
     with exit_on_error(debug):
-        path = find_source(file, "prompts")
+        sources = [find_source(name, "prompts") for name in files]
         bad_rows = BadRows(skip_bad)
-        prompts = [*map(add_solution, read_prompts(path, bad=bad_rows))]
-        beside = locate_outputs(file, path)
+        prompts = [*map(add_solution, read_prompts(sources, bad=bad_rows, columns=parse_columns(column)))]
+        beside = locate_outputs(files[0], sources[0])
         report = paths.resolve_output(output) if output else beside.with_name(f"{beside.stem}.audit.jsonl")
         if report.is_dir():
             raise BadInput(f"--output {output} is a folder; expected a file, such as findings.jsonl")
         kept_tasks_file = report.with_name(f"{beside.stem}.held.jsonl")
-        require_own_file(report, lambda file: has_rows_with(file, "id", "tried", "accepted"), [path])
+        require_own_file(report, lambda file: has_rows_with(file, "id", "tried", "accepted"), sources)
         # The file of kept tasks looks like any task file of the user's. We only ever write it beside a report, so it
         # counts as ours if the report exists.
-        require_own_file(kept_tasks_file, lambda _: report.exists(), [path])
+        require_own_file(kept_tasks_file, lambda _: report.exists(), sources)
 
         with stop_on_write_error(report):
             report.parent.mkdir(parents=True, exist_ok=True)
@@ -329,7 +335,7 @@ def generate(
 
 @app.command()
 def answer(
-    file: Annotated[str, typer.Argument(help="file of prompts with tests")],
+    files: Annotated[list[str], typer.Argument(help="files of prompts with tests")],
     backend: Annotated[str, typer.Option(help="deepseek, ollama, openai, anthropic, vllm, or local")] = "deepseek",
     model: Annotated[str | None, typer.Option(help="the service's name of the model; local: folder or hub id")] = None,
     url: Url = None,
@@ -343,6 +349,7 @@ def answer(
     max_cost: MaxCost = None,
     max_tokens: MaxTokens = None,
     hours: Annotated[float | None, typer.Option(help="stop after this many hours")] = None,
+    column: Columns = None,
     skip_bad: SkipBad = False,
     quiet: Quiet = False,
     debug: Debug = False,
@@ -362,23 +369,27 @@ def answer(
     with exit_on_error(debug, quiet):
         bad_rows = BadRows(skip_bad)
         judge = Judge()
-        path = find_source(file, "prompts", limit)
-        beside = locate_outputs(file, path)
+        sources = [find_source(name, "prompts", limit) for name in files]
+        columns = parse_columns(column)
+        beside = locate_outputs(files[0], sources[0])
         left_out = Counter[str]()
 
         # Never ask the teacher about evaluation tasks. By default these are the files that `data split` wrote.
         held_out_files = [find_source(name, "held-out tasks") for name in held_out or ()]
         if not held_out_files:
-            for name in ("heldout.jsonl", "validation.jsonl"):
-                held_out_files += beside.parent.glob(name)
+            folders = dict.fromkeys(path.parent for path in map(locate_outputs, files, sources))
+            for folder, name in product(folders, ("heldout.jsonl", "validation.jsonl")):
+                held_out_files += folder.glob(name)
         held_out_tasks: list[Task] = []
         for task_file in held_out_files:
-            held_out_tasks += read_prompts(task_file, "allow", bad=bad_rows)
-        tasks = choose_tasks(read_prompts(path, "allow", bad=bad_rows), held_out_tasks, left_out)[:limit]
+            held_out_tasks += read_prompts(task_file, "allow", bad=bad_rows, columns=columns)
+        tasks = choose_tasks(read_prompts(sources, "allow", bad=bad_rows, columns=columns), held_out_tasks, left_out)[
+            :limit
+        ]
         refused_ids = judge.check(tasks, bad_rows)
         tasks = [task for task in tasks if task.id not in refused_ids]
         if not tasks:
-            raise BadInput(f"a teacher can be asked about no task of {file}: {'; '.join(left_out)}")
+            raise BadInput(f"a teacher can be asked about no task of {', '.join(files)}: {'; '.join(left_out)}")
 
         deadline = parse_deadline(None, hours)
         budget = TokenBudget(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens, deadline=deadline)

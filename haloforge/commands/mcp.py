@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from haloforge.commands.columns import Columns, parse_columns
 from haloforge.core.errors import BadInput
 from haloforge.hardware.packages import require_extra
 from haloforge.processes import interrupts
@@ -17,8 +18,10 @@ from haloforge.progress.terminal import exit_on_error
 def serve(
     folder: Annotated[str, typer.Argument(help="the assistant may name files below it only")] = ".",
     tasks: Annotated[
-        str | None, typer.Option(metavar="<file>", help="tasks whose tests the assistant cannot change")
+        list[str] | None,
+        typer.Option(metavar="<file>", help="tasks whose tests the assistant cannot change (repeatable)"),
     ] = None,
+    column: Columns = None,
     collect: Annotated[
         str | None, typer.Option(metavar="<file>", help="JSONL file that keeps each verified task, for training")
     ] = None,
@@ -32,18 +35,20 @@ def serve(
     with exit_on_error(quiet=True):
         require_extra("mcp")
         from haloforge.assistant.collecting import require_collection
-        from haloforge.jobs.preparation.tasks import read_tasks
+        from haloforge.jobs.preparation.tasks import find_task_file
+        from haloforge.judge.tasks.prompts import read_prompts
 
         try:
             os.chdir(Path(folder).expanduser())
         except OSError as e:
             raise BadInput(f"cannot work in {folder}: {e.strerror}; name the folder of your project") from e
 
-        fixed_tasks = read_tasks(tasks, "--tasks") if tasks else {}
+        task_files = [find_task_file(name, "--tasks") for name in tasks or ()]
+        fixed_tasks = {task.id: task for task in read_prompts(task_files, "refuse", columns=parse_columns(column))}
         collection = Path(collect).expanduser().resolve() if collect else None
-        if collection and tasks and collection == Path(tasks).expanduser().resolve():
+        if collection in [file.resolve() for file in task_files]:
             raise BadInput(
-                f"--collect and --tasks are both {tasks}, so the assistant would write fixed tests: name two"
+                f"--collect and --tasks are both {collect}, so the assistant would write fixed tests: name two"
             )
         if collection:
             require_collection(collection)

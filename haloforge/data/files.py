@@ -12,6 +12,7 @@ from haloforge.core.files import format_json_line, hold_output, replace_file, re
 from haloforge.core.ownership import remember_written, require_own_file, was_written
 from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
+from haloforge.judge.importers.columns import Columns, check_columns, map_columns, refuse_missing_columns
 from haloforge.judge.importers.conversations import parse_sft_row
 from haloforge.judge.importers.folders.layouts import has_tasks, read_folder
 from haloforge.judge.importers.guesses.images import parse_images, rebase_paths
@@ -35,6 +36,22 @@ def read_all_rows(path: Path) -> list[Row]:
         raise BadInput(f"{path} has no rows")
     report_sets(path, Counter(shape.name if shape else "" for shape in map(find_set_format, rows)))
     return rows
+
+
+def read_joined_rows(paths: Sequence[Path], columns: Columns) -> list[Row]:
+    """Return the rows of several sources, with their columns renamed, and their relative paths based on the first."""
+    check_columns(columns)
+    renamed = {field: column for field, column in columns.items() if column}
+    base = find_base_folder(paths[0])
+    joined: list[Row] = []
+    for path in paths:
+        rows = read_all_rows(path)
+        refuse_missing_columns(columns, {name: None for row in rows for name in row}, path)
+        rows = [map_columns(row, renamed) for row in rows]
+
+        folder = find_base_folder(path)
+        joined += rows if folder == base else [_rebase(row, folder, base / path.name) for row in rows]
+    return joined
 
 
 def _read_placed_rows(path: Path) -> Iterator[PlacedRow]:
@@ -92,11 +109,14 @@ def write_selections(
 
 
 def _format_lines(path: Path, rows: Iterable[Row], folder: Path) -> Iterator[str]:
-    for row in rows:
-        rebased = rebase_paths(gather_images(row), folder, path)
-        rebased = rebase_project(hide_project_keys(rebased, folder), folder, path)
-        rebased = rebase_database(rebased, folder, path)
-        yield format_json_line(rebased)
+    return (format_json_line(_rebase(row, folder, path)) for row in rows)
+
+
+def _rebase(row: Row, folder: Path, file: Path) -> Row:
+    """Return the row with its relative paths, which begin in `folder`, as they would be in `file`."""
+    rebased = rebase_paths(gather_images(row), folder, file)
+    rebased = rebase_project(hide_project_keys(rebased, folder), folder, file)
+    return rebase_database(rebased, folder, file)
 
 
 def extract_question(row: Row, folder: Path = Path()) -> str:

@@ -13,24 +13,33 @@ from haloforge.core.records import Task
 from haloforge.data.files import extract_question, read_all_rows
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.judge.answers.detect import languages_of
+from haloforge.judge.importers.columns import Columns, check_columns, map_columns, refuse_missing_columns
 from haloforge.judge.importers.conversations import parse_sft_row
+from haloforge.judge.importers.field_use import FieldRecord, FieldReport
 from haloforge.judge.importers.guesses.images import parse_images
 from haloforge.judge.importers.sources.files import Row, log_progress
 from haloforge.judge.importers.sources.sources import find_base_folder
+from haloforge.judge.importers.task_rows import ImportOptions
 from haloforge.judge.profiles import get_profile
-from haloforge.judge.tasks.prompts import add_solution, parse_prompt
+from haloforge.judge.tasks.prompts import add_solution, import_prompt
 from haloforge.judge.tasks.sft_rows import SftRow
 
 
-def describe_file(path: Path) -> Iterator[str]:
+def describe_file(path: Path, columns: Columns | None = None) -> Iterator[str]:
+    options = ImportOptions(columns=columns or {})
+    check_columns(options.columns)
     rows = read_all_rows(path)
+    refuse_missing_columns(options.columns, {name: None for row in rows for name in row}, path)
+
+    fields = FieldReport()
     folder = find_base_folder(path)
     tasks: list[Task] = []
     answers: list[SftRow] = []
     errors: Counter[str] = Counter()
     for row in log_progress(rows, f"{path.name}: counted"):
         try:
-            parsed = _read_row(row, folder)
+            parsed, record = _read_row(row, folder, options)
+            fields.add(path.name, row, record)
             if isinstance(parsed, Task):
                 tasks.append(parsed)
             else:
@@ -39,6 +48,7 @@ def describe_file(path: Path) -> Iterator[str]:
             errors[str(e)] += 1
 
     yield f"rows: {len(rows)}"
+    yield from fields.lines()
     if tasks:
         yield from _describe_tasks(tasks)
     if answers:
@@ -49,7 +59,10 @@ def describe_file(path: Path) -> Iterator[str]:
         yield f"images: {images}"
 
     if not errors:
-        texts = [extract_question(row, folder) for row in log_progress(rows, f"{path.name}: compared")]
+        texts = [
+            extract_question(map_columns(row, options.columns), folder)
+            for row in log_progress(rows, f"{path.name}: compared")
+        ]
         if not images:
             yield f"characters of a question: {_format_range([*map(len, texts)])}"
         yield f"different problems: {len({*group_near_duplicates(texts)})}"
@@ -75,16 +88,19 @@ def _describe_tasks(tasks: list[Task]) -> Iterator[str]:
     yield f"with a right answer: {with_reference}"
 
 
-def _read_row(row: Row, folder: Path) -> Task | list[SftRow]:
+def _read_row(row: Row, folder: Path, options: ImportOptions) -> tuple[Task | list[SftRow], FieldRecord]:
     """Parse a row as a task if it has tests or images, and as SFT rows if it has only an answer."""
     with contextlib.suppress(BadInput):
-        task = parse_prompt(row, folder)
+        task, record = import_prompt(row, folder, options)
         if task.has_checks or task.images:
-            return task
-    if not parse_images(row, folder):
+            return task, record
+
+    record = FieldRecord()
+    mapped = map_columns(row, options.columns, record)
+    if not parse_images(mapped, folder):
         with contextlib.suppress(BadInput):
-            return list(parse_sft_row(row))
-    return parse_prompt(row, folder)
+            return list(parse_sft_row(mapped, record=record)), record
+    return import_prompt(row, folder, options)
 
 
 def _counts(names: Iterable[str]) -> str:

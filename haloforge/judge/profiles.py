@@ -1,7 +1,7 @@
 """One profile per public dataset of code tasks: the layout of its rows, and how its official grader treats an answer.
 
-Profiles are plain data. `tasks/shapes/` uses them to read rows, `answers/assemble/` to set up programs, and
-`tasks/compare.py` to compare outputs. `make agreement` checks them against the official graders. To support a new
+Profiles are plain data. `importers/shapes/` uses them to read rows, `answers/assemble/` to set up programs, and
+`compare.py` to compare outputs. `make agreement` checks them against the official graders. To support a new
 dataset, add an entry to PROFILES.
 """
 
@@ -80,9 +80,9 @@ class Profile:
     question: tuple[str, ...] = ("prompt",)
     """Fields that may hold the prompt, as text or messages. The first one that a row has is used."""
     tests: tuple[str, ...] = ()
-    """Fields that hold tests, in one of the forms of `tasks/shapes/cases.py`. All of them are read."""
+    """Fields that hold tests, in one of the forms of `importers/shapes/cases.py`. All of them are read."""
     reader: str = ""
-    """A "module:function" in `tasks/shapes/` that returns further changes to a row. Its question is in `prompt`."""
+    """A "module:function" in `importers/shapes/` that returns further changes to a row. Its question is in `prompt`."""
     solutions: str = ""
     """The field with answers to learn from or to audit tests with. Some are wrong, so they decide no verdict."""
     is_checked: bool = False

@@ -91,7 +91,7 @@ def was_trained(start: StartPoint) -> bool:
 def record_prompt_format(
     model: Path, config: RaftConfig | SftConfig, texts_only: bool = False, hidden: Collection[str] = ()
 ) -> None:
-    """Write the format into the folder of a model that was just trained with these settings and this form of prompts."""
+    """Write the format into the folder of a model just trained with these settings and this form of prompts."""
     record_form(model, config.generation.project_form)
     if config.model.chat_template:
         write_text(model / TEMPLATE_FILE, config.model.chat_template)

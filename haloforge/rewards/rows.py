@@ -12,7 +12,8 @@ from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.importers.sources.sources import find_source
 from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.messages import format_messages
-from haloforge.judge.tasks.prompts import finish_prompt, format_prompt_row, read_prompts
+from haloforge.judge.tasks.hints import add_language_hint
+from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
 
 Sources = str | Path | Sequence[str | Path]
 
@@ -36,17 +37,21 @@ def _encode_cell(name: str, value: Any) -> Any:
 
 
 def read_tasks(prompts: Sources, columns: Mapping[str, str] | None = None) -> list[Task]:
-    """Read the tasks of one file or several, as a run asks them. `columns` is as for `read_prompts`.
+    """Read the tasks of one file or several. `columns` is as for `read_prompts`.
 
     SQL tasks whose reference query fails or returns no rows are dropped.
 
     Raises:
         BadInput: the file is missing, a row is not a task, or rows lack tests without being marked as compile-only.
     """
-    names = [str(prompts)] if isinstance(prompts, str | Path) else list(map(str, prompts))
+    names = list_names(prompts)
     sources = [find_source(name, "prompts") for name in names]
-    tasks = [finish_prompt(task) for task in read_prompts(sources, "refuse", columns=columns)]
+    tasks = [add_language_hint(task, ()) for task in read_prompts(sources, "refuse", columns=columns)]
     return SqlVerifier(allow_weak=True).drop_unusable(tasks, ", ".join(names))
+
+
+def list_names(prompts: Sources) -> list[str]:
+    return [str(prompts)] if isinstance(prompts, str | Path) else list(map(str, prompts))
 
 
 def make_task_row(task: Task) -> Row:

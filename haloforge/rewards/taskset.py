@@ -55,8 +55,10 @@ class CodeTask(vf.Task[CodeData, vf.State, CodeTaskConfig]):
 
 
 class CodeTasksetConfig(vf.TasksetConfig):
-    prompts: str = ""
-    """The prompt file."""
+    prompts: str | list[str] = ""
+    """The prompt file, or several."""
+    columns: dict[str, str] = Field(default_factory=dict)
+    """Says in which column a field is, such as {"prompt": "input"}."""
     task: CodeTaskConfig = CodeTaskConfig()
 
 
@@ -65,7 +67,7 @@ class CodeTaskset(vf.Taskset[CodeTask, CodeTasksetConfig]):
 
     def load(self) -> Iterable[CodeTask]:
         """Yield the tasks. Raises BadInput or MissingTool, before any model is asked, if they cannot be judged."""
-        tasks = read_tasks(self.config.prompts)
+        tasks = read_tasks(self.config.prompts, self.config.columns)
         rows = [make_task_row(task) for task in tasks]
         self.config.task.settings.get_judge().read_rows(rows)
         for task, row in zip(tasks, rows, strict=True):

@@ -8,18 +8,18 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 
 from haloforge.core.errors import MissingTool
 from haloforge.core.records import UNDECIDED
-from haloforge.rewards.rows import make_messages, make_task_row, read_tasks
+from haloforge.rewards.rows import Sources, list_names, make_messages, make_task_row, read_tasks
 from haloforge.rewards.settings import RewardSettings, explain_unjudged
 
 
 def load_environment(
-    prompts: str | Path,
+    prompts: Sources,
     *,
+    columns: Mapping[str, str] | None = None,
     verifier: str | None = None,
     workers: int | None = None,
     rewards: Mapping[str, float] | None = None,
@@ -28,7 +28,7 @@ def load_environment(
 ) -> Any:
     """Return the tasks of a prompt file as an environment with one turn, in which haloforge judges the answer.
 
-    Args: as for `make_code_reward`.
+    Args: as for `load_rows` and `make_code_reward`.
 
     Raises:
         BadInput, MissingTool: answers to a task could not be verified here; found out before any model is asked.
@@ -41,9 +41,9 @@ def load_environment(
     except ImportError as e:
         raise MissingTool("load_environment needs the package verifiers: pip install verifiers") from e
     if not hasattr(verifiers, "SingleTurnEnv"):
-        return _with_taskset(str(prompts), settings)
+        return _with_taskset(list_names(prompts), dict(columns or {}), settings)
 
-    tasks = read_tasks(prompts)
+    tasks = read_tasks(prompts, columns)
     rows = [make_task_row(task) for task in tasks]
     settings.get_judge().read_rows(rows)
 
@@ -63,12 +63,12 @@ def load_environment(
     return verifiers.SingleTurnEnv(dataset=Dataset.from_list(dataset_rows), rubric=verifiers.Rubric(funcs=[verdict]))
 
 
-def _with_taskset(prompts: str, settings: RewardSettings) -> Any:
+def _with_taskset(prompts: list[str], columns: dict[str, str], settings: RewardSettings) -> Any:
     import verifiers.v1 as vf
 
     task_config = dict(vars(settings))
     task_config["status_rewards"] = task_config.pop("rewards")
-    taskset = {"id": "haloforge", "prompts": prompts, "task": task_config}
+    taskset = {"id": "haloforge", "prompts": prompts, "columns": columns, "task": task_config}
     agent_config = {
         "harness": {"id": "null"},
         "runtime": {"type": "subprocess"},

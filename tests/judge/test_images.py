@@ -10,7 +10,7 @@ import pytest
 from PIL import Image
 
 from haloforge.core.errors import BadInput
-from haloforge.judge import images as image_files
+from haloforge.judge import images
 from haloforge.judge.images import open_image, read_image_size
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt, read_prompts
 
@@ -96,7 +96,7 @@ def test_a_picture_that_changed_is_refused_and_one_that_was_sent_is_found(red, h
     with pytest.raises(BadInput, match="has changed"):
         open_image(picture)
     red.unlink()  # as on another machine
-    assert image_files.find_missing([picture]) == [0]
-    image_files.store_images([data])
-    assert image_files.find_missing([picture]) == []
+    assert images.find_missing([picture]) == [0]
+    images.store_images([data])
+    assert images.find_missing([picture]) == []
     assert open_image(picture).getpixel((0, 0)) == (255, 0, 0)

@@ -215,6 +215,8 @@ class KnownLanguage:
     """The form of tests that a language model is asked to write."""
     function_end: str = ""
     """The text that closes the function which a prompt has begun."""
+    exercism_skip: str = ""
+    """Matches what switches a test off in Exercism's track. Set if the track's test files run as test code."""
     humaneval_x: Mapping[str, str] = field(default_factory=dict)
     multipl_e: Mapping[str, str] = field(default_factory=dict)
     """The fields that a row of HumanEval-X or MultiPL-E gets in this language; empty if the benchmark lacks it."""

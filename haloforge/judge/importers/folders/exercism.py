@@ -11,6 +11,7 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.folders.folder_files import read_source, refuse_gaps, walk_folders
+from haloforge.judge.languages import LANGUAGES, get_title
 from haloforge.judge.languages.gnu.includes import is_header, is_source
 from haloforge.judge.languages.gnu.own_headers import join_header_and_source
 
@@ -23,6 +24,10 @@ _TRACK_FLAGS = {
 """The flags in the tracks' own makefile and CMakeLists.txt, which are not run."""
 _TEST_FLAGS = {"c": "-DUNITY_SUPPORT_64 -DUNITY_INCLUDE_DOUBLE", "cpp": "-pthread"}
 """What the tests of some exercises need besides."""
+_PROJECT_LANGUAGES = ("go", "rust", "python")
+"""The tracks whose exercises are tested as projects, by the track's own command."""
+_LANGUAGES = (*_TRACK_FLAGS, *_PROJECT_LANGUAGES, *(name for name, known in LANGUAGES.items() if known.exercism_skip))
+_IMPORT_LINE = re.compile(r"^import [\w.* ]+;[ \t]*\n", re.M)
 
 
 def find_exercises(folder: Path) -> list[Path]:
@@ -50,12 +55,12 @@ def read_exercise(folder: Path) -> dict[str, Any]:
     code_files = [name for name in solution_files if _find_language(name)]
     sources = [name for name in code_files if not is_header(name)] or code_files
     language = _find_language(sources[0]) if sources else None
-    if language not in ("c", "cpp", "go", "rust", "python"):
+    if language not in _LANGUAGES:
         raise BadInput(
-            f"{folder} asks for {', '.join(solution_files)}; only exercises in Go, Rust and Python, and in C and C++, "
-            "are supported"
+            f"{folder} asks for {', '.join(solution_files)}; haloforge runs the tests of the tracks for "
+            f"{', '.join(map(get_title, _LANGUAGES))}"
         )
-    if len(sources) != 1:
+    if len(sources) != 1 and not LANGUAGES[language].exercism_skip:
         raise BadInput(f"{folder} asks for {len(sources)} files ({', '.join(sources)}), but an answer is one file")
 
     # An answer could include an example solution that lies outside .meta.
@@ -71,20 +76,27 @@ def read_exercise(folder: Path) -> dict[str, Any]:
         flags = _choose_flags(files, language)
         prompt += _ask_for_files({name: files.get(name, "") for name in code_files}, language, flags)
         checks = _read_c_checks(files, test_files, sources[0])
+        checks["code_path"] = sources[0]
         checks["cflags"] = f"{flags} {_TEST_FLAGS[language]}"
         checks["reference"] = _read_c_example([folder / name for name in example_files], sources[0])
+    elif language not in _PROJECT_LANGUAGES:
+        stubs = {name: files.get(name, "") for name in (*sources, *_list_helpers(files, sources, test_files, folder))}
+        prompt += _ask_for_one_block(stubs, language)
+        tests = _join_files([files[name] for name in test_files])
+        checks = {"tests_kind": "append_main", "tests": re.sub(LANGUAGES[language].exercism_skip, "", tests)}
+        checks["reference"] = _read_example([folder / name for name in example_files], stubs)
     else:
         stub = files.pop(sources[0], "")
         if stub.strip():
             prompt += f"\n\nWrite the whole of `{sources[0]}`, which begins as:\n\n```{language}\n{stub.rstrip()}\n```"
         checks = {"tests_kind": "files", "files": files, "cmd": _command(language, test_files, files)}
+        checks["code_path"] = sources[0]
 
     name = folder.name or folder.resolve().name
     return {
         "id": f"exercism-{language}/{name}",
         "prompt": prompt + "\n",
         "language": language,
-        "code_path": sources[0],
         **checks,
     }
 
@@ -146,6 +158,54 @@ def _read_c_example(examples: list[Path], source_name: str) -> str | None:
     if header and source:
         return join_header_and_source(header, source, f"{PurePosixPath(source_name).stem}.h")
     return header or source or None
+
+
+def _list_helpers(files: dict[str, str], sources: list[str], test_files: list[str], folder: Path) -> list[str]:
+    """List the source files that an exercise gives beside its stub. The answer must contain them, as it is one file.
+
+    Raises:
+        BadInput: the tests or the stub import one by its path, which would then name the answer.
+    """
+    stub = PurePosixPath(sources[0])
+    beside = [name for name in files if PurePosixPath(name).parent == stub.parent and name.endswith(stub.suffix)]
+    code = "\n".join(files.get(name, "") for name in (*sources, *test_files))
+    helpers = []
+    for name in beside:
+        stem = re.escape(PurePosixPath(name).stem)
+        if name != sources[0] and re.search(rf"""["']\./{stem}(?:\.\w+)?["']""", code):
+            raise BadInput(f"{folder} imports {name} beside {sources[0]}, but an answer is one file")
+        if name not in (*sources, *test_files) and re.search(rf"\b{stem}\b", code):
+            helpers.append(name)
+    return helpers
+
+
+def _ask_for_one_block(stubs: dict[str, str], language: str) -> str:
+    """Return the end of a prompt whose answer has the code of all these files."""
+    names = " and ".join(f"`{PurePosixPath(name).name}`" for name in stubs)
+    text = f"\n\nWrite the whole of {names} in {get_title(language)}, in one code block."
+    beginning = _join_files(list(stubs.values())).strip()
+    return f"{text} It begins as:\n\n```{language}\n{beginning}\n```" if beginning else text
+
+
+def _read_example(examples: list[Path], stubs: dict[str, str]) -> str | None:
+    """Return the example solution as one text, with the given files that it does not replace."""
+    if not examples or not all(map(Path.is_file, examples)):
+        return None
+
+    # A track may list only the main file of an example that has several.
+    suffix = examples[0].suffix
+    own_files = {file.name: read_source(file) for file in sorted(examples[0].parent.glob(f"*{suffix}"))}
+    _, *others = stubs
+    given = [stubs[name] for name in others if PurePosixPath(name).name not in own_files]
+    return _join_files([*own_files.values(), *given])
+
+
+def _join_files(texts: list[str]) -> str:
+    """Join source files, with their imports first."""
+    if len(texts) == 1:
+        return texts[0]
+    imports = dict.fromkeys(line for text in texts for line in _IMPORT_LINE.findall(text))
+    return "\n".join(["".join(imports), *(_IMPORT_LINE.sub("", text) for text in texts)])
 
 
 def _command(language: str, test_files: list[str], project_files: dict[str, str]) -> str:

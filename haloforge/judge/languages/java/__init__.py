@@ -63,6 +63,7 @@ RECORDS = (
         test_code=r"\bvoid\s+main\s*\(|@(?:[\w.]+\.)?\w*Test\w*",
         tests_to_ask_for="a class `Main` whose `main` has `assert`s, and which does not repeat the solution",
         function_end="\n    }\n",
+        exercism_skip=r'@Disabled\b(?:\("[^"]*"\))?',
         humaneval_x={"tests_kind": "append_main"},
         multipl_e={"tests_kind": "append_main"},
     ),

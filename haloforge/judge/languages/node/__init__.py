@@ -51,6 +51,7 @@ _make_record = partial(
     stubbing="stubs:STUBBING",
     test_code=r"\bassert|\bthrow\b|\bprocess\.exit|\bexpect\s*\(|\.should\b",
     function_end="\n}",
+    exercism_skip=r"(?<![\w$.])x(?=(?:test|it|describe)\s*[(.])",
 )
 PACKAGE_FOLDERS = ("/usr/local/lib/node_modules", "/usr/lib/node_modules", "/usr/share/nodejs")
 """Where npm, Fedora and Debian install packages for all users."""

@@ -213,3 +213,27 @@ def test_a_statement_may_be_a_section_of_a_sheet_and_a_students_file_is_no_refer
 def test_what_a_folder_lacks_is_named(tmp_path, files, words):
     with pytest.raises(BadInput, match=words):
         read_prompts(write_files(tmp_path, files))
+
+
+def write_exercise(folder, solution, test, example, **others):
+    """Each file is a name and a text."""
+    config = {"files": {"solution": [solution[0]], "test": [test[0]], "example": [example[0]]}}
+    files = dict([solution, test, example]) | {".meta/config.json": json.dumps(config), ".docs/instructions.md": "Go."}
+    return write_files(folder, files | others)
+
+
+def test_the_tests_that_the_javascript_track_switches_off_are_run(tmp_path):
+    tests = "import { xtest } from '@jest/globals';\nxtest('exit(0)', () => expect(exit(0)).toBe(1));"
+    files = ("a.js", ""), ("a.spec.js", tests), (".meta/proof.ci.js", "export const exit = () => 1;")
+    (task,) = read_prompts(write_exercise(tmp_path / "a", *files))
+    assert (task.id, task.reference) == ("exercism-javascript/a", files[2][1])
+    assert task.tests == tests.replace("\nxtest", "\ntest")
+
+
+def test_a_java_exercise_asks_for_its_given_classes_too_and_runs_its_disabled_tests(tmp_path):
+    tests = 'class ATest { @Disabled("Remove to run test") @Test void a() { new A(new Given()); } }'
+    files = ("src/A.java", "class A {}"), ("test/ATest.java", tests), (".meta/A.java", "class A { A(Given g) {} }")
+    given = {"src/Given.java": "import java.util.List;\nclass Given {}"}
+    (task,) = read_prompts(write_exercise(tmp_path / "a", *files, **given))
+    assert ("Disabled" in task.tests, "class Given {}" in task.text) == (False, True)
+    assert task.reference == "import java.util.List;\n\nclass A { A(Given g) {} }\nclass Given {}"

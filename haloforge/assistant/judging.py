@@ -16,9 +16,10 @@ from haloforge.core.texts import read_text
 from haloforge.data.audit import audit
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.replies import has_fences
+from haloforge.judge.importers.typed import open_notebook, read_tests
 from haloforge.judge.judge import Judge, get_judge
 from haloforge.judge.languages import LANGUAGES
-from haloforge.judge.tasks.typed import make_answer, open_notebook, read_tests
+from haloforge.judge.tasks.answers import make_answer
 from haloforge.judge.verdicts.summary import MAX_LINE_CHARACTERS, summarise_verdict
 from haloforge.judge.verifiers.base import make_printable
 

@@ -18,12 +18,12 @@ from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.replies import has_fences
 from haloforge.judge.importers.sources.files import is_row_file, log_progress
 from haloforge.judge.importers.sources.sources import find_source, is_hub_name
+from haloforge.judge.importers.typed import open_notebook, read_cases, read_tests
 from haloforge.judge.judge import Judge
 from haloforge.judge.provenance import Provenance, digest_values
-from haloforge.judge.tasks.answers import RowAnswer, UnusableRow, read_answers
+from haloforge.judge.tasks.answers import RowAnswer, UnusableRow, make_answer, read_answers
 from haloforge.judge.tasks.bad_rows import BadRows, EarlyNotice
 from haloforge.judge.tasks.prompts import read_prompts
-from haloforge.judge.tasks.typed import make_answer, open_notebook, read_cases, read_tests
 from haloforge.judge.verifiers.base import format_reasons
 from haloforge.judge.verifiers.cache_keys import serialise_deciding_fields
 from haloforge.judge.verifiers.describing import describe_judging

@@ -13,20 +13,14 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from haloforge.core.records import MATH, UNDECIDED, VerifyResult
-from haloforge.judge.importers.guesses.final_answers import read_ground_truth
-from haloforge.judge.importers.guesses.plain import convert_types
-from haloforge.judge.importers.shapes import find_set_format
-from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.core.records import UNDECIDED, VerifyResult
+from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.importers.verl_rows import import_verl_arguments
 from haloforge.rewards.rows import Sources, make_messages, make_task_row, read_tasks
 from haloforge.rewards.settings import RewardSettings
 
 _VERL_ARGUMENTS = ("reward_router_address", "reward_model_tokenizer")
 """Extra arguments that verl passes when a reward model runs too."""
-_VERL_INFO_KEYS = ("num_turns", "rollout_reward_scores")
-"""The keys that verl adds to `extra_info`."""
-_TASK_FIELDS = ("tests", "test_cases", "tests_kind", "files", "cmd")
-"""A row with any of these fields defines its own checks."""
 
 
 def compute_score(
@@ -64,7 +58,8 @@ def compute_score_batched(
 
     infos = [None] * len(solution_strs) if extra_infos is None else extra_infos
     rows = [
-        task_fields(source, truth, info) for source, truth, info in zip(data_sources, ground_truths, infos, strict=True)
+        import_verl_arguments(source, truth, info)
+        for source, truth, info in zip(data_sources, ground_truths, infos, strict=True)
     ]
     results = reward_settings.get_judge().judge_rows(
         row | {"completion": text} for row, text in zip(rows, solution_strs, strict=True)
@@ -76,36 +71,6 @@ def _score(result: VerifyResult, settings: RewardSettings, unjudged: float | Non
     uses_fallback = result.status in UNDECIDED and unjudged is not None
     reward = unjudged if uses_fallback else settings.decided_reward_of(result)
     return {"score": reward, "acc": float(result.success), "status": result.status}
-
-
-def task_fields(data_source: str, ground_truth: Any, extra_info: Mapping[str, Any] | None) -> Row:
-    """Build a task's row from the arguments that verl passes."""
-    ground_truth = convert_types(ground_truth)
-    info = convert_types(extra_info)
-    info = parse_structure(info) if isinstance(info, str) else info
-    extra = (
-        {name: value for name, value in info.items() if name not in _VERL_INFO_KEYS} if isinstance(info, dict) else {}
-    )
-    truth = parse_structure(ground_truth) if isinstance(ground_truth, str) else ground_truth
-
-    # Either argument may hold a whole task row.
-    if isinstance(truth, dict) and _is_task(truth):
-        return truth
-    if _is_task(extra):
-        return extra
-
-    # Otherwise try the known dataset formats, then a final answer, and last take the ground truth as tests.
-    verl_row = {**extra, "data_source": data_source, "reward_model": {"ground_truth": ground_truth}}
-    if find_set_format(verl_row):
-        return verl_row
-    answers = () if extra.get("language") else read_ground_truth(ground_truth)
-    if answers:
-        return {**extra, "answers": list(answers), "metric": MATH}
-    return {**extra, "tests": ground_truth}
-
-
-def _is_task(row: Row) -> bool:
-    return any(row.get(name) for name in _TASK_FIELDS) or find_set_format(row) is not None
 
 
 def load_verl_rows(

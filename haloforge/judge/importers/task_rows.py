@@ -49,7 +49,10 @@ class ImportOptions:
     keep_unread: KeepUnread = False
     columns: Columns = field(default_factory=dict)
     hidden: Collection[str] = ()
-    """The form of the prompts: which of `language`, `system`, `context` and an SQL database's `values` they lack."""
+    """The form of the prompts: which of `language`, `system`, `context` and an SQL database's `values` they lack.
+
+    With `unfinished_episodes`, a reference episode without an answer is not refused.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +86,7 @@ def import_row(written: Row, folder: Path, options: ImportOptions) -> ImportedRo
             raise
         return _import_renamed(written, folder, options, *names)
     except BadInput as e:
-        if options.keep_unread:
+        if options.keep_unread and not isinstance(e, questions.UnfinishedEpisode):
             return _leave_to_verifier(written, folder, options, str(e))
         raise
 
@@ -168,7 +171,7 @@ def _import_fields(row: Row, plain: Row, mapped: Row, folder: Path, options: Imp
     row = shapes.translate_row(row, shape, record, mapped)
 
     hidden = ("system", "context") if origin.get("is_measured") else options.hidden  # a benchmark's prompt is fixed
-    own = questions.import_question(row, hidden, record) | questions.import_reference(row, record)
+    own = questions.import_question(row, hidden, record) | questions.import_reference(row, options.hidden, record)
     own |= _import_images(row, folder, record)
     kind_fields, read_fields = _import_checks(row, own, plain, folder, record)
     own["prompt"] = name_images(own["prompt"], len(own.get("images", ())))

@@ -186,3 +186,18 @@ def parse_answer(
     id = str(row_id if row_id is not None else task.id)
     is_program = replies.is_program(answer_field, text, task.entry_point)
     return RowAnswer(text, task, is_program, id, named_task=replies.describe_named_task(row), field=answer_field)
+
+
+def make_answer(text: str, row: dict[str, Any], is_program: bool = True) -> Answer:
+    """Make an Answer to the task of `row` from text that a user typed, pasted or saved.
+
+    Args:
+        is_program: judge text without fences as it is. If False, the code is always extracted from the text.
+
+    Raises:
+        BadInput: the row is no task, or has nothing that an answer could fail.
+    """
+    task = parse_task(row)
+    if not task.has_checks:
+        raise BadInput("the tests have nothing that an answer could fail; expected test code, or cases")
+    return Answer(text, task, is_program and not replies.has_fences(text), task.id)

@@ -9,8 +9,11 @@ from haloforge.migrations.format import Files, Record
 EXCERPTS_FILE = "task_excerpts.jsonl"
 ALL_SETS = "all sets"
 """The set of a rebuilt excerpt in a run with several sets, whose answers do not say which they are from."""
-HIDDEN_FIELDS = ("language", "system", "context", "values")
-"""What no prompt of format 1 showed by default. `values` are those of an SQL task's database."""
+HIDDEN_FIELDS = ("language", "system", "context", "values", "unfinished_episodes")
+"""What no prompt of format 1 showed by default. `values` are those of an SQL task's database.
+
+A reference episode without an answer was passed over.
+"""
 
 
 def record_task_rules(run: Record) -> None:

@@ -6,6 +6,7 @@ from typer.testing import CliRunner
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Turn
 from haloforge.judge.importers.field_use import FieldReport
+from haloforge.judge.importers.spreadsheets import import_spreadsheet
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_task, read_prompts
 from tests.support.cli import app
 from tests.support.set_rows import FUNCTION_ROWS, PROGRAM_ROWS
@@ -153,3 +154,21 @@ def test_a_copy_of_tests_that_a_sets_reader_rewrites_is_no_further_test():
     assert parse_task(row | {"test": tests}).tests == parse_task(row).tests
     with pytest.raises(BadInput, match="no answer would be tried on"):
         parse_task(row | {"test": tests.replace("1", "2")})
+
+
+@pytest.mark.parametrize("keep_unread", [False, True])
+@pytest.mark.parametrize("ending", [[], [{"role": "assistant", "content": " "}]])
+def test_a_reference_episode_without_an_answer_is_refused(ending, keep_unread):
+    call = {"role": "assistant", "tool_calls": [{"name": "add", "arguments": {}}]}
+    episode = [call, {"role": "tool", "content": "2"}, *ending]
+    for reference in (episode, json.dumps(episode)):
+        with pytest.raises(BadInput, match="no final answer"):
+            parse_task({"prompt": "1 + 1?", "answer": "2", "reference": reference}, keep_unread=keep_unread)
+
+
+def test_a_mapping_overrules_the_guesses_in_a_spreadsheet(tmp_path):
+    (file := tmp_path / "q.csv").write_text(
+        "Question,Asked As,SQL,Gold\nWho is it?,Name?,SELECT a FROM t,SELECT b FROM t\n"
+    )
+    ((_, row),) = import_spreadsheet(file, ["t"], {"prompt": "Asked As", "reference": "SQL"})
+    assert (row["prompt"], row["reference"]) == ("Name?", ["SELECT a FROM t"])

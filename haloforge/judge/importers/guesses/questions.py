@@ -25,6 +25,10 @@ from haloforge.judge.messages import format_messages
 _SYSTEM_FIELDS = ("system", "system_prompt")
 
 
+class UnfinishedEpisode(BadInput):
+    """A reference has tool calls, but no final answer. No verifier can pass it, so no run could learn from it."""
+
+
 def import_question(row: Row, hidden: Collection[str], record: FieldRecord) -> Row:
     """Return the fields `prompt`, `before`, `tool_turns` and `tools` of haloforge's own row. Raises BadInput.
 
@@ -116,19 +120,28 @@ def import_few_shot(row: Row, record: FieldRecord) -> list[Row]:
     return format_messages([Turn("user", text)]) if text and text.strip() else []
 
 
-def import_reference(row: Row, record: FieldRecord) -> Row:
+def import_reference(row: Row, hidden: Collection[str], record: FieldRecord) -> Row:
     """Return `reference` and, if the row has an episode, the calls and results that lead to it."""
     name = fields.read_first_field(row, ("reference", "canonical_solution"))
     if name is None:
         return {}
 
     record.note("reference", name)
-    if not is_conversation(row.get("reference")):
+    messages = parse_structure(row.get("reference"))
+    if not is_conversation(messages):
         reference = fields.read_text_field(row, name)
         return {"reference": reference} if reference else {}
 
-    answer, turns = split_reference(parse_turns(row[name], name))
-    return {"reference": answer, "reference_turns": format_messages(turns)}
+    turns = parse_turns(messages, name)
+    has_answer = turns[-1].role == "assistant" and turns[-1].text.strip() and not turns[-1].calls
+    if any(turn.calls for turn in turns) and not has_answer and "unfinished_episodes" not in hidden:
+        raise UnfinishedEpisode(
+            "the reference has tool calls, but no final answer to verify; end it with the assistant's answer, or leave "
+            "it unread with --column reference="
+        )
+
+    answer, tool_turns = split_reference(turns)
+    return {"reference": answer, "reference_turns": format_messages(tool_turns)}
 
 
 def split_reference(turns: Sequence[Turn]) -> tuple[str, tuple[Turn, ...]]:

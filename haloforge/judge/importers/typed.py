@@ -8,31 +8,13 @@ from pathlib import Path
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Answer
 from haloforge.core.texts import decode_text
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.guesses.checks import CASE_FIELDS
 from haloforge.judge.importers.guesses.sql import rebase_database
-from haloforge.judge.importers.replies import has_fences
 from haloforge.judge.importers.sources.files import Row, is_row_file, parse_structure, read_rows
-from haloforge.judge.tasks.prompts import parse_task
 
 _ESCAPED = {r"\n": "\n", r"\t": "\t", r"\r": "\r", r"\\": "\\"}
-
-
-def make_answer(text: str, row: Row, is_program: bool = True) -> Answer:
-    """Make an Answer to the task of `row` from text that a user typed, pasted or saved.
-
-    Args:
-        is_program: judge text without fences as it is. If False, the code is always extracted from the text.
-
-    Raises:
-        BadInput: the row is no task, or has nothing that an answer could fail.
-    """
-    task = parse_task(row)
-    if not task.has_checks:
-        raise BadInput("the tests have nothing that an answer could fail; expected test code, or cases")
-    return Answer(text, task, is_program and not has_fences(text), task.id)
 
 
 def open_notebook(text: str) -> str:

@@ -9,6 +9,7 @@ import typer
 from haloforge.commands import benchmark as benchmarks
 from haloforge.commands import raft as flags
 from haloforge.commands.benchmark_job import measure_and_print
+from haloforge.commands.columns import Columns, parse_columns
 from haloforge.commands.options import Debug, DryRun, Quiet, Set, collect_settings
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
@@ -44,6 +45,7 @@ def train(
     split: Split = None,
     limit: benchmarks.Limit = None,
     input: Input = None,
+    column: Columns = None,
     checkpoint: flags.Checkpoint = None,
     samples: flags.Samples = None,
     temperature: flags.Temperature = None,
@@ -79,8 +81,11 @@ def train(
             )
 
         _look_for_model(requested.start_point, is_fetched=dataset in IMAGE_SETS and not input)
-        tasks = load_image_tasks(dataset, split, input, limit)
+        columns = parse_columns(column) or requested.columns
+        tasks = load_image_tasks(dataset, split, input, limit, columns)
         uses_whole_file = dataset not in IMAGE_SETS and limit is None
+        if columns:
+            settings["columns"] = columns if uses_whole_file else {}
         if not uses_whole_file:
             settings["prompts"] = str(write_tasks(dataset, tasks.values()))
         elif is_hub_name(dataset):  # the run stores the commit, and not the place of this machine's copy
@@ -102,6 +107,7 @@ def benchmark(
     split: Split = None,
     limit: benchmarks.Limit = None,
     input: Input = None,
+    column: Columns = None,
     samples: benchmarks.Samples = 1,
     k: benchmarks.K = None,
     temperature: flags.Temperature = None,
@@ -128,7 +134,9 @@ def benchmark(
 
         _look_for_model(model or settings.start_point, is_fetched=dataset in IMAGE_SETS and not input)
         is_local = dataset not in IMAGE_SETS and not is_hub_name(dataset)
-        loaded = load_image_tasks(dataset, split, input, None if is_local else limit)
+        loaded = load_image_tasks(
+            dataset, split, input, None if is_local else limit, parse_columns(column) or settings.columns
+        )
         tasks, groups = take_with_groups(loaded.values(), limit)
         measure_and_print(
             settings,

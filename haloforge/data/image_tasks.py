@@ -5,7 +5,7 @@ from __future__ import annotations
 import difflib
 import hashlib
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from itertools import islice
 from pathlib import Path
 
@@ -15,9 +15,6 @@ from haloforge.core.files import write_text
 from haloforge.core.records import Task
 from haloforge.data.prepare import tasks
 from haloforge.data.sets import SETS
-from haloforge.judge.importers.field_use import FieldRecord
-from haloforge.judge.importers.guesses.images import parse_images
-from haloforge.judge.importers.shapes import find_set_format, translate_row
 from haloforge.judge.importers.sources.files import is_data_file
 from haloforge.judge.importers.sources.sources import (
     find_base_folder,
@@ -27,13 +24,18 @@ from haloforge.judge.importers.sources.sources import (
     name_source,
     read_source_rows,
 )
+from haloforge.judge.importers.task_rows import ImportOptions, has_images
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
 
 IMAGE_SETS = tuple(name for name, data in SETS.items() if data.has_images)
 
 
 def load_image_tasks(
-    dataset: str, split: str | None = None, input: str | None = None, limit: int | None = None
+    dataset: str,
+    split: str | None = None,
+    input: str | None = None,
+    limit: int | None = None,
+    columns: Mapping[str, str] | None = None,
 ) -> dict[str, Task]:
     """Return tasks by id, each with an image.
 
@@ -41,6 +43,7 @@ def load_image_tasks(
         dataset: one of IMAGE_SETS, a file, or a folder with images and one file of rows.
         split, input: see `haloforge.data.prepare.prepare_data`; for public sets only.
         limit: take at most this many, from the start.
+        columns: see `read_prompts`; for your own files only.
 
     Raises:
         BadInput: there is no such set or file, or a row, which is named, cannot be used.
@@ -52,16 +55,16 @@ def load_image_tasks(
     if split or input:
         raise BadInput(f"--split and --input are for public sets ({', '.join(IMAGE_SETS)}), and {dataset!r} is none")
     file = find_own_file(dataset, limit)
-    _require_images(file)
-    return {task.id: task for task in islice(read_prompts(file, "refuse"), limit)}
+    _require_images(file, ImportOptions(columns=columns or {}))
+    return {task.id: task for task in islice(read_prompts(file, "refuse", columns=columns), limit)}
 
 
-def _require_images(file: Path) -> None:
+def _require_images(file: Path, options: ImportOptions) -> None:
     """Raise BadInput, naming the row, at the first row without a usable image."""
     folder = find_base_folder(file)
     for place, row in read_source_rows(file, "prompts"):
         try:
-            if not parse_images(translate_row(row, find_set_format(row), FieldRecord(), {}), folder):
+            if not has_images(row, folder, options):
                 raise BadInput('the row names no image; expected "image": the path of a file')
         except BadInput as e:
             raise BadInput(f"{file}, {place}: {e}") from e

@@ -55,7 +55,8 @@ def check_columns(columns: Columns) -> None:
 def refuse_missing_columns(columns: Columns, present: Collection[str], path: str | Path) -> None:
     """Raise BadInput if a file has neither a mapped column nor its field. Other files of a job may need no mapping."""
     for field, column in columns.items():
-        if column and column not in present and field not in present:
+        own_names = (field, f"{field}s")  # tasks are written with `answers` and `images`
+        if column and not any(name in present for name in (column, *own_names)):
             raise BadInput(
                 f"columns has {field}={column}, but no row of {path} has {quote_text(column)}; "
                 f"they have {', '.join(map(quote_text, present))}"

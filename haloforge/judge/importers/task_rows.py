@@ -91,6 +91,12 @@ def import_row(written: Row, folder: Path, options: ImportOptions) -> ImportedRo
         raise
 
 
+def has_images(written: Row, folder: Path, options: ImportOptions) -> bool:
+    """Whether a row has images, in any of the places where data sets keep them. Raises BadInput for a damaged one."""
+    row = map_columns(written, options.columns)
+    return bool(images.parse_images(shapes.translate_row(row, shapes.find_set_format(row), FieldRecord(), {}), folder))
+
+
 def _leave_to_verifier(written: Row, folder: Path, options: ImportOptions, reason: str) -> ImportedRow:
     """Import only the question of a row that is no task for `reason`, so that a custom verifier can judge it."""
     imported = _import_question_only(make_plain_row(written), folder, options, "compile_only")

@@ -18,18 +18,24 @@ from haloforge.judge.kinds.project import places
 from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks.rows import write_content
 
-_FLATTENED_KEYS = ("before", "tool_turns", "reference_turns")
-_UNWRITTEN_KEYS = ("tools", "scorer", "asked_as")
-"""The first two are read again from the metadata. A job sets the last."""
+_UNWRITTEN_KEYS = ("before", "tool_turns", "reference_turns", "tools", "scorer", "asked_as")
+"""The turns are a part of `prompt` and `reference`, tools and scorer are in the metadata, and a job sets the last."""
+_KEY_ORDER = (
+    "id", "prompt", "few_shot", "tests", "expected_output", "tests_kind", "files", "checker", "language", "entry_point",
+    "time_limit_s", "memory_mb", "compare", "validator_flags", "cflags", "code_path", "cmd", "reference",
+    "other_references", "graded_as", "in_process", "place", "images",
+)  # fmt: skip
+"""Fixed, because runs know some written files by their bytes. The other keys follow."""
 
 
 def format_prompt_row(task: Task) -> Row:
     """Return the row that `parse_prompt` reads back as an equal Task. Empty fields are left out."""
-    return _add_metadata(_format_fields(task), task)
+    row = _format_fields(task)
+    return _add_metadata({name: row[name] for name in _KEY_ORDER if name in row} | row, task)
 
 
 def _format_fields(task: Task) -> Row:
-    row = {name: value for name, value in write_content(task).items() if name not in _FLATTENED_KEYS + _UNWRITTEN_KEYS}
+    row = {name: value for name, value in write_content(task).items() if name not in _UNWRITTEN_KEYS}
     if len(task.conversation) > 1:
         row["prompt"] = format_messages(task.conversation)
     if task.reference_turns:

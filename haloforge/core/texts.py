@@ -11,9 +11,12 @@ import shlex
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, Literal
 
 from haloforge.core.errors import BadInput
+
+Errors = Literal["strict", "surrogateescape"]
+"""What becomes of bytes that are no text: they are refused, or kept so that encoding restores them."""
 
 MAX_COMPRESSION_RATIO = 200
 """A file may decompress to at most this many times its size. Ordinary text reaches a ratio of about 10."""
@@ -97,18 +100,18 @@ def read_text(path: Path, what: str) -> str:
         return decode_text(file.read(), what, path)
 
 
-def decode_text(data: bytes, what: str, path: Path) -> str:
+def decode_text(data: bytes, what: str, path: Path, errors: Errors = "strict") -> str:
     """Decode a whole file's bytes. `what` and `path` are for the message of BadInput."""
-    return "".join(decode_chunks([data], what, path))
+    return "".join(decode_chunks([data], what, path, errors))
 
 
-def decode_chunks(chunks: Iterable[bytes], what: str, path: Path) -> Iterator[str]:
+def decode_chunks(chunks: Iterable[bytes], what: str, path: Path, errors: Errors = "strict") -> Iterator[str]:
     """Decode a file piece by piece, and drop its byte order mark. Raises BadInput."""
     import webencodings
 
     line = 1
     try:
-        texts, _ = webencodings.iter_decode(chunks, "utf-8", "strict")
+        texts, _ = webencodings.iter_decode(chunks, "utf-8", errors)
         for number, text in enumerate(texts):
             if number == 0 and "\0" in text[:2]:  # UTF-32, and UTF-16 without its mark, decode to such text
                 raise _make_encoding_error(what, path, line, "UTF-16LE")

@@ -117,11 +117,16 @@ def read_cases(pairs: Sequence[tuple[Path, Path]]) -> list[Row]:
             raise BadInput(f"{file} is missing; each input file needs a file with its expected output")
     if sum(file.stat().st_size for pair in pairs for file in pair) > MAX_ROW_BYTES:
         raise BadInput(f"its test cases have more than {MAX_ROW_BYTES >> 30} GiB")
-    return [{"input": read_source(given), "output": read_source(expected)} for given, expected in pairs]
+    return [{"input": _read_case(given), "output": _read_case(expected)} for given, expected in pairs]
+
+
+def _read_case(file: Path) -> str:
+    """A program reads and writes bytes, which need not be text. The verifier gets them as they are."""
+    return decode_text(file.read_bytes(), "test", file, "surrogateescape").replace("\r\n", "\n")
 
 
 def read_source(file: Path) -> str:
-    """Read a program or a test case as Linux expects it: without Windows's line ends and byte order mark."""
+    """Read a program as Linux expects it: without Windows's line ends and byte order mark."""
     return decode_text(file.read_bytes(), "task", file).replace("\r\n", "\n")
 
 

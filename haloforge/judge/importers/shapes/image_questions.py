@@ -1,4 +1,4 @@
-"""Reads other datasets' questions about images: conversations, multiple choice, and image placeholders."""
+"""Reads other datasets' questions: multiple choice, and conversations and placeholders that have images."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.fields import read_first_field
+from haloforge.judge.importers.guesses.final_answers import find_answer_field
 from haloforge.judge.importers.guesses.images import is_image_name
 from haloforge.judge.importers.guesses.messages import CONVERSATION_FIELDS, is_conversation, parse_turns
 from haloforge.judge.importers.guesses.options import find_options, list_right_answers
@@ -33,14 +34,28 @@ _IMAGE_PLACEHOLDER = re.compile(
 
 
 def read_question(row: Row, record: FieldRecord) -> Row:
-    """Move the row's images, question and right answers into haloforge's fields. A row without images is unchanged."""
+    """Move the row's images, question and right answers into haloforge's fields."""
     for step in (_gather_images, _take_answer, _take_solution, _show_options):
         changes = step(row, record)
         if changes:
             row = {key: value for key, value in {**row, **changes}.items() if value is not None}
         if not _has_images(row) or row.get("tests"):
             break
-    return row
+    return row if _has_images(row) else _show_text_options(row, record)
+
+
+def _show_text_options(row: Row, record: FieldRecord) -> Row:
+    """Put a list of options below a question that has an expected answer, as in MMLU. Other rows are unchanged."""
+    options = next(filter(None, (parse_structure(row.get(name)) for name in _OPTION_LIST_FIELDS)), None)
+    if not isinstance(options, list) or find_answer_field(row) != "answer" or isinstance(row["answer"], list):
+        return row
+
+    # Among options that are numbers, a number is one of them, and no index.
+    if row["answer"] in options:
+        row = row | {"answer": str(row["answer"])}
+    changes = _show_options(row, record)
+    letter = changes.pop("answers")[0]  # the verifier also accepts the option's text
+    return {key: value for key, value in (row | changes).items() if value is not None} | {"answer": letter}
 
 
 def gather_images(row: Row) -> Row:

@@ -237,3 +237,13 @@ def test_a_java_exercise_asks_for_its_given_classes_too_and_runs_its_disabled_te
     (task,) = read_prompts(write_exercise(tmp_path / "a", *files, **given))
     assert ("Disabled" in task.tests, "class Given {}" in task.text) == (False, True)
     assert task.reference == "import java.util.List;\n\nclass A { A(Given g) {} }\nclass Given {}"
+
+
+def test_a_test_case_keeps_its_bytes_and_a_statement_must_be_unicode(tmp_path):
+    latin = {"data/secret/latin.in": b"\xe5", "data/secret/latin.ans": b"\xe5"}
+    (task,) = read_prompts(write_files(tmp_path / "kept", PACKAGE | latin))
+    assert b"\xe5" in [case.stdin.encode(errors="surrogateescape") for case in task.cases]
+
+    statement = next(name for name in PACKAGE if "statement" in name)
+    with pytest.raises(BadInput, match="is not UTF-8"):
+        read_prompts(write_files(tmp_path / "refused", PACKAGE | {statement: b"R\xe4kna"}))

@@ -207,3 +207,11 @@ def test_any_row_is_refused_in_words_or_read(folder, base, changes):
     with contextlib.suppress(BadInput):
         task = parse_prompt(row, folder)
         assert task.has_checks or row.get("tests") is None or task.origin.empty_field
+
+
+@pytest.mark.parametrize(
+    ("choices", "answer"), [(["3", "4", "1"], 1), (["3", "4", "1"], "B"), ("['3', '4', '1']", "4"), ([3, 4, 1], 4)]
+)
+def test_a_question_without_an_image_shows_its_choices(choices, answer):
+    task = parse_prompt({"question": "2 + 2?", "choices": choices, "answer": answer})
+    assert (task.text, task.solution.answers) == ("2 + 2?\nA. 3\nB. 4\nC. 1", ("B",))

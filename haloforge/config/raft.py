@@ -198,9 +198,9 @@ class GenerationBlock(Block):
     project_form: ProjectForm = "auto"
     """Prompt format for a project's fill-in-the-middle spans and function bodies
     (docs/reference/projects.md#how-a-model-is-asked)."""
-    tell_language: bool = False
-    """Adds "Write the answer in C." to prompts that do not name the language in which they must be answered.
-    Benchmarks ignore it."""
+    tell_language: Literal["auto"] | bool = "auto"
+    """Adds "Write the answer in C." to a run's prompts that do not name the language in which they must be answered.
+    auto: unless the starting model was trained on prompts without it."""
     max_model_len: Positive | None = None
     """Longest prompt plus completion in tokens. Unset: as much as the longest prompt needs with max_new_tokens, at most
     the model's context length."""

@@ -89,6 +89,7 @@ def run_job(
     sheet = TimeSheet()
     with limit_start(deadline, CHECKING):
         config, prepared, folder = _check_inputs(resolved, fresh, deadline)
+        prepared.fields.log_unread()
         prepared.start.fetch_weights()
 
     async def attempt(watch: RunWatch) -> None:
@@ -157,6 +158,7 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False, deadline:
     show(
         "dry run: nothing was started, and everything but the cluster was checked",
         f"starting model: {prepared.start.adapter_dir or prepared.start.base_name}",
+        *(prepared.fields.lines() if prepared.imported_from else ["tasks: those that the run has stored"]),
         f"prompts: {len(prepared.training)} to train on; held out: {held_out}; to validate: {len(prepared.validation)}",
         f"reference solutions for SFT: {len(prepared.references.texts) if prepared.references else 'none'}",
         f"samples per cycle: {samples}; cycles: {cycles}; verifier: {config.verifier.type}",

@@ -11,16 +11,13 @@ import pytest
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Case, Place, Task, Turn
-from haloforge.jobs.preparation.initial_tasks import InitialTasks
 from haloforge.jobs.preparation.leaks import drop_leaked_rows, drop_leaks, find_distant_relatives
 from haloforge.jobs.preparation.split import draw_split, find_unused
 from haloforge.jobs.preparation.tasks import choose_tasks, read_all_tasks
 from haloforge.jobs.preparation.unfit_tasks import Earlier, drop_unfit_tasks
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.judge.tasks.sft_rows import SftRow
-from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.statistics import make_split
-from haloforge.run.folders.task_excerpts import write_excerpts
+from haloforge.run.folders.statistics import make_split, make_statistics
 from tests.data.test_overlap import QUESTIONS, SCHEMA
 from tests.support.public_sets import require_data
 
@@ -194,28 +191,26 @@ def test_an_example_does_not_show_the_conversations_that_only_end_as_it_does(tmp
 
 
 @pytest.mark.parametrize(("begun", "resumed"), [("1245", "1245"), ("12345", "12345"), ("124", "1245")])
-def test_a_run_that_left_out_conversations_for_their_last_message_resumes_without_them(tmp_path, begun, resumed):
+def test_a_run_that_left_out_conversations_for_their_last_message_resumes_without_them(begun, resumed):
     """In the last case the file has a new task, which must stay so that the run notices the change."""
     tasks = make_conversations(6)
     held_out = {"heldout": {"0": tasks.pop("0")}}
-    assert "".join(resume_with_wide_rule(tmp_path, tasks, held_out, begun)) == resumed
+    assert "".join(resume_with_wide_rule(tasks, held_out, begun)) == resumed
 
 
-def resume_with_wide_rule(path, tasks, held_out, begun):
-    write_excerpts(path, {id_: tasks[id_] for id_ in begun}, held_out)
-    run = RunFolder(path)
-    earlier = Earlier(InitialTasks(run), run.statistics["run"] | {"has_wide_leak_rule": True})
+def resume_with_wide_rule(tasks, held_out, begun):
+    earlier = Earlier(set(begun), False, make_statistics()["run"] | {"has_wide_leak_rule": True})
     return drop_unfit_tasks(tasks, held_out, RaftConfig(), True, earlier)
 
 
-def test_a_run_that_began_when_a_schema_counted_as_a_leak_keeps_its_prompts(tmp_path):
+def test_a_run_that_began_when_a_schema_counted_as_a_leak_keeps_its_prompts():
     tasks = {question: Task(question, f"{SCHEMA}\n\n{question}") for question in QUESTIONS}
     held_out = {"heldout": {"test": Task("test", f"{SCHEMA}\n\nwhat is the largest city in ohio state")}}
     assert drop_unfit_tasks(tasks, held_out, RaftConfig(), True) == tasks
 
     begun = sorted(tasks.keys() - find_distant_relatives(tasks, held_out))
     assert len(begun) < len(tasks)
-    assert sorted(resume_with_wide_rule(tmp_path, tasks, held_out, begun)) == begun
+    assert sorted(resume_with_wide_rule(tasks, held_out, begun)) == begun
 
 
 def test_a_resumed_run_keeps_the_conversations_that_it_validates_with(tmp_path):

@@ -15,7 +15,7 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ProjectForm, Task, TrainingExample
 from haloforge.data.history import HISTORY_FILE, Role, TaskHistory, convert_row
-from haloforge.demo.folder import DemoFolder
+from haloforge.demo.folder import DemoFolder, DemoStart
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs.preparation.ancestors import read_history
@@ -47,11 +47,12 @@ from haloforge.jobs.preparation.tasks import (
 )
 from haloforge.jobs.preparation.tools import offer_tools, require_tool_format, use_environment_reward
 from haloforge.jobs.preparation.unfit_tasks import Earlier, drop_unfit_tasks
+from haloforge.judge.importers.field_use import FieldReport
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.hints import add_language_hint
-from haloforge.judge.tasks.prompts import format_placeless_row, name_function
+from haloforge.judge.tasks.prompts import finish_prompt, format_placeless_row, name_function
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.judge.verifiers import check_ready, get_verifier, kind_of
 from haloforge.judge.verifiers.base import format_reasons
@@ -59,8 +60,9 @@ from haloforge.judge.verifiers.custom import is_custom
 from haloforge.judge.verifiers.registry import find_refused
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.project_form import apply_form, decide_form, set_form
+from haloforge.model.prompt_format import read_prompt_format
 from haloforge.run.folders.run import TEST_SET, RunFolder
-from haloforge.run.folders.statistics import Split, get_provenance, make_split, make_statistics
+from haloforge.run.folders.statistics import RunRecord, Split, get_provenance, make_split, make_statistics
 from haloforge.run.folders.task_store import Source
 from haloforge.run.loop.sources.curriculum import Curriculum, choose_curriculum
 from haloforge.run.loop.training_tasks import TrainingTasks
@@ -107,6 +109,8 @@ class PreparedRun:
     dropped: Sequence[str] = ()
     hidden_fields: Sequence[str] = ()
     """See `RunRecord` for these two."""
+    fields: FieldReport = field(default_factory=FieldReport)
+    """What the import has made of each field of the rows."""
     replay_rows: Sequence[SftRow] = ()
 
     @cached_property
@@ -173,6 +177,7 @@ class PreparedRun:
         if self.imported_from:
             run["dropped"] = list(self.dropped)
             run["hidden_fields"] = list(self.hidden_fields)
+            run.pop("has_wide_leak_rule", None)  # `dropped` has taken its place
             if run["identity"]:  # or else a kill would leave the new rows with the split of the old ones
                 folder.save()
             teacher_answers = self.references.from_teacher if self.references else ()
@@ -327,36 +332,61 @@ def _import_tasks(config: RaftConfig, demo: DemoFolder | None, resumed: RunFolde
     record = leader.statistics["run"] if leader else make_statistics()["run"]
     stored_split = record["split"] if record["identity"] else None
 
+    prepared = _begin(config, demo, resumed)
+    hidden = _choose_hidden_fields(config, prepared.start, record)
     bad_rows = make_bad_rows(config)
-    all_tasks = read_all_tasks(config, record["identity"] if resumed else {}, bad_rows, record["hidden_fields"])
+    fields = FieldReport()
+    all_tasks = read_all_tasks(config, record["identity"] if resumed else {}, bad_rows, hidden, fields)
     initial = InitialTasks(resumed) if resumed else None
     if initial:
         all_tasks = restore_ids(all_tasks, initial)
 
-    prepared = _begin(config, demo, resumed)
     as_read, split = choose_tasks(config, all_tasks, stored_split, prepared.history)
-    prepared = replace(
-        prepared, tasks=as_read.tasks, held_out=as_read.held_out, split=split, hidden_fields=record["hidden_fields"]
-    )
-    prepared = _check_tasks(prepared, config, bad_rows, resumed)
-    if config.generation.tell_language:
-        hint = partial(add_language_hint, languages=prepared.languages, system_prompt=config.generation.system_prompt)
-        prepared = prepared.with_each(hint)
+    prepared = replace(prepared, tasks=as_read.tasks, held_out=as_read.held_out, split=split)
+    unworded = _check_tasks(replace(prepared, hidden_fields=hidden, fields=fields), config, bad_rows, resumed)
+    if resumed and unworded.matches_stored_tasks(record["identity"]):
+        prepared = unworded
+    else:
+        prepared = unworded.with_each(partial(_word_prompt, unworded, config.generation.system_prompt, initial))
 
     # A resumed run whose tasks are exactly those that it began with has nothing to leave out.
     checks_leaks = demo is None and not config.train_on_evaluation_data
     if not (resumed and prepared.matches_stored_tasks(record["identity"])):
-        earlier = Earlier(initial, record) if initial else None
-        tasks = drop_unfit_tasks(prepared.tasks, prepared.held_out, config, checks_leaks, earlier)
-        prepared = replace(prepared, tasks=tasks, dropped=sorted(prepared.tasks.keys() - tasks.keys()))
-        prepared = prepared.with_each(
-            lambda task: task if initial and initial.has_prompt_of(task) else name_function(task)
-        )
+        earlier = Earlier(initial.ids, not initial.have_prompts_of(prepared.every_task), record) if initial else None
+        fit = drop_unfit_tasks(unworded.tasks, unworded.held_out, config, checks_leaks, earlier)
+        dropped = sorted(prepared.tasks.keys() - fit.keys())
+        prepared = replace(prepared, tasks={id_: prepared.tasks[id_] for id_ in fit}, dropped=dropped)
 
     if checks_leaks and not stored_split:
-        split["unused"] = sorted({*split["unused"], *find_unused(split, prepared.tasks)})
+        split["unused"] = sorted(
+            {*split["unused"], *find_unused(split, {id_: name_function(unworded.tasks[id_]) for id_ in prepared.tasks})}
+        )
     add_missing_groups(split, prepared.validation, prepared.held_out)
     return prepared, as_read
+
+
+def _choose_hidden_fields(config: RaftConfig, start: StartPoint, record: RunRecord) -> list[str]:
+    """Return what the prompts leave out: as in the run that `record` is of, or else as the model was trained."""
+    if record["identity"]:
+        hidden = set(record["hidden_fields"])
+    elif isinstance(start, DemoStart):
+        hidden = {"language"}
+    else:
+        hidden = set(read_prompt_format(start).hidden)
+
+    if config.generation.tell_language != "auto":
+        hidden = hidden - {"language"} if config.generation.tell_language else hidden | {"language"}
+    return sorted(hidden)
+
+
+def _word_prompt(run: PreparedRun, system_prompt: str | None, initial: InitialTasks | None, task: Task) -> Task:
+    """Add the language and the function that the answer must have. A resumed run keeps the wording that it had."""
+    finished = finish_prompt(task, run.languages, system_prompt, run.hidden_fields)
+    if not initial or initial.has_prompt_of(finished):
+        return finished
+
+    hinted = add_language_hint(task, run.languages, system_prompt)
+    return next(filter(initial.has_prompt_of, (task, hinted, name_function(hinted))), finished)
 
 
 def _check_tasks(prepared: PreparedRun, config: RaftConfig, bad: BadRows, resumed: RunFolder | None) -> PreparedRun:

@@ -8,10 +8,8 @@ from typing import NamedTuple
 
 from haloforge.config import RaftConfig
 from haloforge.core.records import Task
-from haloforge.jobs.preparation.initial_tasks import InitialTasks
 from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks, find_distant_relatives
 from haloforge.judge.kinds.sql.verifier import SqlVerifier
-from haloforge.judge.tasks.prompts import name_function
 from haloforge.judge.verifiers.base import format_reasons
 from haloforge.judge.verifiers.custom import is_custom
 from haloforge.run.folders.statistics import RunRecord
@@ -24,7 +22,10 @@ TaskSets = Mapping[str, Mapping[str, Task]]
 class Earlier(NamedTuple):
     """What a resumed run has decided about its tasks."""
 
-    tasks: InitialTasks
+    ids: set[str]
+    """The tasks that it began with."""
+    is_reworded: bool
+    """Whether one of their prompts has changed."""
     record: RunRecord
 
 
@@ -35,7 +36,7 @@ def drop_unfit_tasks(
 
     A resumed run keeps its decisions, so that a better rule in haloforge does not add or remove its tasks.
     """
-    initial_ids = earlier.tasks.ids if earlier else set()
+    initial_ids = earlier.ids if earlier else set()
     fit = drop_unusable_queries(tasks, held_out, config, initial_ids)
     if checks_leaks:
         fit = drop_benchmark_tasks(drop_leaks(fit, held_out), str(config.prompts))
@@ -47,9 +48,7 @@ def drop_unfit_tasks(
         dropped |= find_distant_relatives(tasks, held_out) - initial_ids
 
     # Only a reworded prompt can make a leak of a task that the run has used.
-    every_task = [task for members in (tasks, *held_out.values()) for task in members.values()]
-    is_reworded = not earlier.tasks.have_prompts_of([*every_task, *map(name_function, every_task)])
-    kept = fit.keys() if is_reworded else fit.keys() | initial_ids
+    kept = fit.keys() if earlier.is_reworded else fit.keys() | initial_ids
     return {id_: task for id_, task in tasks.items() if id_ in kept and id_ not in dropped}
 
 

@@ -17,7 +17,7 @@ def to_2(statistics: Record, files: Files) -> None:
     config = settings.upgrade_config(files)
 
     if "identity" in run:
-        tasks.record_task_rules(run)
+        tasks.record_task_rules(run, is_before_0_5)
         settings.upgrade_run(run, config)
 
     figures.complete_updates(statistics, files)

@@ -9,20 +9,19 @@ from haloforge.migrations.format import Files, Record
 EXCERPTS_FILE = "task_excerpts.jsonl"
 ALL_SETS = "all sets"
 """The set of a rebuilt excerpt in a run with several sets, whose answers do not say which they are from."""
-HIDDEN_FIELDS = ("language", "system", "context", "values", "unfinished_episodes")
-"""What no prompt of format 1 showed by default. `values` are those of an SQL task's database.
-
-A reference episode without an answer was passed over.
-"""
 
 
-def record_task_rules(run: Record) -> None:
-    run["hidden_fields"] = list(HIDDEN_FIELDS)
-    if "tools_digest" not in run["identity"]:  # releases up to 0.5 ignored the column
-        run["hidden_fields"].append("tools")
+def record_task_rules(run: Record, is_before_0_5: bool) -> None:
+    identity = run["identity"]
+    # `values` are those of an SQL task's database. A reference episode without an answer was passed over.
+    hidden = ["system", "context", "values", "unfinished_episodes"]
+    if not identity.get("generation", {}).get("tell_language"):
+        hidden.append("language")
+    if "tools_digest" not in identity:  # releases up to 0.5 ignored the column
+        hidden.append("tools")
+    run.setdefault("hidden_fields", hidden)
 
-    # Before 0.6, which first stored these keys, boilerplate or a last message in common made a task a leak.
-    if "set_keys" not in run:
+    if is_before_0_5:
         run["has_wide_leak_rule"] = True
 
 

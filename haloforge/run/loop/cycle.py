@@ -183,7 +183,7 @@ class Cycle:
             ignored = shutil.ignore_patterns(*leave_out, UPDATE_REPORT_FILE)
             shutil.copytree(weights, stored, ignore=ignored, copy_function=_link_or_copy)
             (stored / UPDATE_REPORT_FILE).write_text(json.dumps(self._add_up_reports()), encoding="utf-8")
-            record_prompt_format(stored, self.config)
+            record_prompt_format(stored, self.config, hidden=self.folder.statistics["run"]["hidden_fields"])
 
     def _add_up_reports(self) -> dict[str, Any]:
         reports = [entry["report"] for entry in self.trained if "undone" not in entry]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from haloforge.config.blocks import ADAPTER_METHODS
-from haloforge.config.raft import EARLIER_VALUES, RaftConfig
+from haloforge.config.raft import RaftConfig
 from haloforge.config.reading import find_changed_values
 from haloforge.config.sft import SftConfig
 
@@ -17,10 +17,7 @@ Rule = tuple[object, str, str]
 
 def warn_of_idle_settings(config: RaftConfig | SftConfig, *rules: Rule) -> None:
     """Log a warning for each changed setting that one of the rules names."""
-    for key, value in find_changed_values(type(config), config.model_dump(mode="json")).items():
-        # a run of an earlier release has this value although its user never set it
-        if (key, value) in EARLIER_VALUES.items():
-            continue
+    for key in find_changed_values(type(config), config.model_dump(mode="json")):
         names = {key, key.partition(".")[0]}
         for applies, keys, reason in rules:
             if applies and names.intersection(keys.split()):

@@ -38,7 +38,6 @@ from haloforge.core.records import (
     ProjectForm,
 )
 from haloforge.core.sealing import seal_secrets
-from haloforge.migrations.settings import upgrade_stored_settings
 
 MIN_REQUESTS = 64
 """With fewer requests in flight, a CPU spends much of each decoding step on reading the weights."""
@@ -533,42 +532,16 @@ def select_episode_identity(config: RaftConfig) -> dict[str, Any]:
     return {"episodes": limits} if config.episodes.has_tools else {}
 
 
-EARLIER_VALUES = {
-    "raft.prompts_per_update": "all",
-    "raft.adaptive": False,
-    "raft.refine": False,
-    "raft.references": False,
-    "raft.min_prompts": 1,
-    "raft.max_undos": 0,
-    "training.warmup_steps": 0,
-    "training.keep_optimizer": False,
-    "training.average_steps": 0,
-    "generation.project_form": "quoted",
-    "generation.stop_repetition": False,
-}
-"""How runs behaved before each of these keys existed, where that differs from today's default."""
+def fill_defaults(stored: Mapping[str, Any], defaults: Mapping[str, Any] | None = None) -> dict[str, Any]:
+    """Return a stored identity with the default of each setting that has been added since.
 
-
-def fill_defaults(
-    before: Mapping[str, Any], defaults: Mapping[str, Any] | None = None, blocks: bool = True
-) -> dict[str, Any]:
-    """Update a stored identity to the current key names, with defaults for the keys that its release lacked.
+    A new setting whose default would change how stored runs behave needs a step in haloforge.migrations instead.
 
     Args:
         defaults: the identity of a default config. None: RAFT's.
-        blocks: also add missing blocks. Pass False if `before` is only a part of an identity.
     """
-    before = upgrade_stored_settings(before)
-    full_defaults = dict(select_identity(RaftConfig()) if defaults is None else defaults)
-    for path, value in EARLIER_VALUES.items():
-        block, _, key = path.partition(".")
-        if key in full_defaults.get(block, {}):
-            full_defaults[block] = {**full_defaults[block], key: value}
-
-    filled: dict[str, Any] = {}
-    if blocks:
-        filled = {block: values for block, values in full_defaults.items() if block not in before}
-    for block, stored in before.items():
-        has_defaults = block in full_defaults and isinstance(stored, Mapping)
-        filled[block] = {**full_defaults[block], **stored} if has_defaults else stored
+    filled = dict(select_identity(RaftConfig()) if defaults is None else defaults)
+    for block, values in stored.items():
+        has_defaults = block in filled and isinstance(values, Mapping)
+        filled[block] = {**filled[block], **values} if has_defaults else values
     return filled

@@ -162,27 +162,10 @@ def test_a_run_keeps_the_verifier_that_was_the_default_when_it_was_begun(tmp_pat
     (tmp_path / "run").mkdir()
     output.OutputFolder(tmp_path / "run").write_config(before)
     continued = output.resolve_config(RaftConfig, None, typed).config
-    assert (continued.verifier.type, continued.generation.tell_language) == ("gcc", False)
+    assert (continued.verifier.type, continued.generation.tell_language) == ("gcc", "auto")
     identity = config.select_identity(RaftConfig.model_validate(before))
     del identity["generation"]["tell_language"]
     assert config.fill_defaults(identity) == config.select_identity(continued)
-
-
-def test_a_run_that_was_begun_with_one_update_a_cycle_goes_on_so(tmp_path):
-    before = RaftConfig.model_validate({"raft": {"samples_per_prompt": 4}, "training": {"learning_rate": 1e-3}})
-    stored = before.model_dump(mode="json")
-    del stored["raft"]["prompts_per_update"]
-    (tmp_path / "run").mkdir()
-    output.OutputFolder(tmp_path / "run").write_config(stored)
-    typed = {"output_dir": str(tmp_path / "run")}
-    continued = output.resolve_config(RaftConfig, "demo.yaml", typed).config
-    assert continued.raft.prompts_per_update == "all"
-    assert (continued.raft.samples_per_prompt, continued.training.learning_rate) == (4, 1e-3), "as the demo was then"
-    identity = config.select_identity(before)
-    del identity["raft"]["prompts_per_update"]
-    assert config.fill_defaults(identity)["raft"]["prompts_per_update"] == "all"
-    fresh = output.resolve_config(RaftConfig, "demo.yaml", typed, fresh=True).config
-    assert (fresh.raft.samples_per_prompt, fresh.raft.prompts_per_update) == (2, "auto")
 
 
 def test_custom_beside_a_class_means_the_class_in_whichever_layers_they_stand():

@@ -60,7 +60,7 @@ def start(is_released=False, **settings):
         write_excerpts(folder.path, prepared.training, prepared.held_out)
         if is_released:
             folder.statistics["schema"] = 1
-            del folder.statistics["run"]["provenance"]
+            del folder.statistics["run"]["provenance"], folder.statistics["run"]["hidden_fields"]
             folder.save()
             (folder.path / STORE_FILE).unlink()
     return list(changes.details), prepared
@@ -168,3 +168,18 @@ def test_sql_tasks_follow_their_database_or_name_it(tmp_path):
     shutil.rmtree("data")
     with pytest.raises(BadInput, match=r"data/shop\.db, which a task names, is missing"):
         start(prompts="data/tasks.jsonl", **settings)
+
+
+def test_a_run_of_an_earlier_release_keeps_its_prompts_and_a_new_one_shows_all_fields(monkeypatch):
+    row = {"prompt": "Print 1.", "language": "c", "system": "Be brief.", "tests": [{"input": "", "output": "1"}]}
+    with monkeypatch.context() as released:
+        released.setattr("haloforge.jobs.preparation.raft._choose_hidden_fields", lambda *_: ["language", "system"])
+        begin(first_row=row, is_released=True)
+
+    changes, resumed = start()
+    assert changes == ["judge"]
+    assert [turn.text for turn in resumed.tasks["tasks.jsonl0"].conversation] == ["Print 1."]
+
+    _, new = start(output_dir="new")
+    texts = [turn.text for turn in new.tasks["tasks.jsonl0"].conversation]
+    assert texts == ["Be brief.", "Print 1.\n\nWrite the answer in C."]

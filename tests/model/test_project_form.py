@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from haloforge import config as schema
 from haloforge.benchmark.comparing import list_differing_settings
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
@@ -129,13 +128,10 @@ def test_the_form_follows_the_setting_then_the_adapter_then_the_models_tokens(to
 
 
 @pytest.mark.parametrize("kind", [RaftConfig, SftConfig])
-@pytest.mark.parametrize(("stored", "form"), [({}, "quoted"), ({"project_form": "infill"}, "infill")])
-def test_a_folder_resumes_in_its_form_and_without_a_record_in_the_earlier_one(tmp_path, kind, stored, form):
-    OutputFolder(tmp_path).write_config({"generation": {"system_prompt": None, **stored}})
+def test_a_folder_resumes_in_its_form(tmp_path, kind):
+    OutputFolder(tmp_path).write_config({"generation": {"project_form": "infill"}})
     config = resolve_config(kind, None, {"output_dir": str(tmp_path), "generation.project_form": "auto"}).config
-    select = schema.select_identity if kind is RaftConfig else schema.select_sft_identity
-    assert config.generation.project_form == form
-    assert schema.fill_defaults({"generation": stored}, select(kind()))["generation"] == select(config)["generation"]
+    assert config.generation.project_form == "infill"
 
 
 def test_results_differ_in_form_unless_both_have_the_same_or_the_earlier_one():

@@ -24,6 +24,7 @@ from haloforge.jobs.preparation.initial_tasks import InitialTasks
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.split import add_test_set, draw_split, drop_seen_tasks, find_seen_tasks
 from haloforge.judge.importers.conversations import read_sft_rows
+from haloforge.judge.importers.field_use import FieldReport
 from haloforge.judge.importers.sources.sources import find_source
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, read_prompts, refuse_evaluation_data
@@ -51,6 +52,8 @@ def read_tasks(
     keep_unread: KeepUnread = False,
     bad: BadRows | None = None,
     limit: int | None = None,
+    hidden: Collection[str] = (),
+    report: FieldReport | None = None,
 ) -> dict[str, Task]:
     """Read the tasks of a source or a `builtin:` name, by id. Raises BadInput if it is missing or unreadable.
 
@@ -58,11 +61,16 @@ def read_tasks(
         what: what messages call these tasks.
         untested: accept tasks without tests among others.
         demo: the folder with the demo's tasks. None: they are written if `name` refers to them.
-        keep_unread: see `read_prompts`.
+        keep_unread, hidden, report: see `read_prompts`.
         limit: see `find_source`.
     """
     file = find_task_file(name, what, demo, limit)
-    return {task.id: task for task in read_prompts(file, "allow" if untested else "refuse", keep_unread, bad)}
+    return {
+        task.id: task
+        for task in read_prompts(
+            file, "allow" if untested else "refuse", keep_unread, bad, hidden=hidden, report=report
+        )
+    }
 
 
 def read_tasks_for(
@@ -72,10 +80,12 @@ def read_tasks_for(
     demo: DemoFolder | None = None,
     bad: BadRows | None = None,
     limit: int | None = None,
+    hidden: Collection[str] = (),
+    report: FieldReport | None = None,
 ) -> dict[str, Task]:
     """Read tasks as the config's verifier needs them. The other arguments are those of `read_tasks`."""
     keep_unread = choose_unread(config.verifier.type, build_verifier_arguments(config))
-    return read_tasks(name, what, config.verifier.untested, demo, keep_unread, bad, limit)
+    return read_tasks(name, what, config.verifier.untested, demo, keep_unread, bad, limit, hidden, report)
 
 
 def find_task_file(name: str, what: str, demo: DemoFolder | None = None, limit: int | None = None) -> Path:
@@ -102,7 +112,11 @@ def find_demo(config: RaftConfig, stored_identity: Mapping[str, Any]) -> DemoFol
 
 
 def read_all_tasks(
-    config: RaftConfig, stored_identity: Mapping[str, Any], bad: BadRows | None = None, hidden: Collection[str] = ()
+    config: RaftConfig,
+    stored_identity: Mapping[str, Any],
+    bad: BadRows | None = None,
+    hidden: Collection[str] = (),
+    report: FieldReport | None = None,
 ) -> Tasks:
     """Import the config's tasks and its named sets.
 
@@ -114,7 +128,7 @@ def read_all_tasks(
     bad = bad or make_bad_rows(config)
 
     def read(name: str, what: str) -> dict[str, Task]:
-        tasks = read_tasks_for(config, name, what, demo, bad)
+        tasks = read_tasks_for(config, name, what, demo, bad, hidden=hidden, report=report)
         return {id_: task.with_schemas(()) for id_, task in tasks.items()} if "tools" in hidden else tasks
 
     tasks = read(config.prompts, "prompts")

@@ -112,6 +112,19 @@ def test_a_kill_at_any_write_changes_nothing_of_the_result(release, change, tmp_
 def test_a_run_keeps_the_behaviour_that_its_release_had_no_setting_for(tmp_path):
     config = resolve_config(None, {"output_dir": str(copy_sample("0.1", tmp_path))}).config
     assert (config.raft.prompts_per_update, config.raft.references, config.training.warmup_steps) == ("all", False, 0)
+    assert config.generation.project_form == "quoted"
+
+
+def test_the_demo_of_the_first_release_goes_on_with_its_own_values(tmp_path):
+    path = copy_sample("0.1", tmp_path)
+    config_file = path / "resolved_config.yaml"
+    config_file.write_text(config_file.read_text().replace("prompts.jsonl", "builtin:practice/prompts.jsonl"))
+    migrate(path)
+
+    resumed = resolve_config("demo.yaml", {"output_dir": str(path)}).config
+    fresh = resolve_config("demo.yaml", {"output_dir": str(path)}, fresh=True).config
+    assert (resumed.raft.samples_per_prompt, resumed.training.learning_rate) == (4, 1e-3)
+    assert (fresh.raft.samples_per_prompt, fresh.raft.prompts_per_update) == (2, "auto")
 
 
 def test_a_truncated_record_is_migrated_from_its_spare_copy(tmp_path):

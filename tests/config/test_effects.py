@@ -172,7 +172,7 @@ IN_THE_LOOP = {
     "generation.few_shot": "hint.txt",
     "generation.few_shot_cycles": (1, {"generation.few_shot": "hint.txt"}),
     "generation.system_prompt": "Be brief.",
-    "generation.tell_language": True,
+    "generation.tell_language": False,
     "verifier.skip_bad": (True, {"prompts": "torn.jsonl"}),
     "verifier.untested": (True, {"prompts": "untested.jsonl"}),
     "evaluation.prompts": None,

@@ -14,6 +14,7 @@ VERIFIER_PARTS = (
     "judge/languages",
     "judge/kinds",
     "judge/sandbox",
+    "judge/workers",
     "judge/answers",
     "judge/importers",
     "judge/tasks",

@@ -244,6 +244,6 @@ def test_a_test_case_keeps_its_bytes_and_a_statement_must_be_unicode(tmp_path):
     (task,) = read_prompts(write_files(tmp_path / "kept", PACKAGE | latin))
     assert b"\xe5" in [case.stdin.encode(errors="surrogateescape") for case in task.cases]
 
-    statement = next(name for name in PACKAGE if "statement" in name)
+    statements = {name: b"R\xe4kna" for name in PACKAGE if "statement" in name}
     with pytest.raises(BadInput, match="is not UTF-8"):
-        read_prompts(write_files(tmp_path / "refused", PACKAGE | {statement: b"R\xe4kna"}))
+        read_prompts(write_files(tmp_path / "refused", PACKAGE | statements))

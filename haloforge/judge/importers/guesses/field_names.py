@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 
 CHECK_FIELDS = ("tests", "test_cases", "tests_kind", "files", "code_path", "cmd")
 OWN_FIELDS = (
@@ -24,6 +25,7 @@ def names_an_answer(name: str) -> bool:
     return bool(_NAMES_AN_ANSWER.fullmatch(to_snake_case(name)))
 
 
+@lru_cache(maxsize=4096)
 def to_snake_case(name: str) -> str:
     """Return `test_code` for `testCode`, `Test Code` and `test-code`."""
     return re.sub(r"(?<=[a-z])(?=[A-Z])|[ -]", "_", name.strip()).lower()

@@ -11,7 +11,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from pkgutil import resolve_name
 from typing import Any
@@ -52,7 +52,19 @@ def find_set_format(row: Row) -> RowFormat | None:
     """Return the format of the public dataset that the row matches, unless the row opts out with OWN_KEY."""
     if read_bool_field(row, OWN_KEY):
         return None
-    return next((shape for shape in ROW_FORMATS if shape.matches(row)), None)
+    return next((shape for shape in _list_possible_formats(frozenset(row)) if shape.matches(row)), None)
+
+
+@lru_cache(maxsize=256)
+def _list_possible_formats(names: frozenset[str]) -> list[RowFormat]:
+    """Rule out the sets whose marks a row with these fields lacks. The rows of one file have few sets of fields."""
+
+    def has_mark(mark: str) -> bool:
+        return all(path.partition(".")[0] in names for path in mark.split())
+
+    return [
+        shape for shape in ROW_FORMATS if shape.name not in PROFILES or any(map(has_mark, PROFILES[shape.name].marks))
+    ]
 
 
 def find_origin(row: Row, shape: RowFormat | None, record: FieldRecord) -> Row:

@@ -12,7 +12,7 @@ from typing import Any
 
 from haloforge import migrations
 from haloforge.core.files import RowFile, format_json_line, stop_on_disk_error, write_text
-from haloforge.judge.provenance import UNRECORDED, Changes, Provenance
+from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.provenance.watching import record_data_files
 from haloforge.model.metadata import read_json_object
 from haloforge.run.folders import layouts
@@ -72,7 +72,7 @@ class SamplesFolder(OutputFolder):
         if any(part in changes for part in ("model", "prompt_form", "tools")):
             return sampled
         stored_digests = self._read_record()[_PROMPT_DIGESTS]
-        return {id_ for id_ in sampled if stored_digests.get(id_, UNRECORDED) != prompt_digests.get(id_)}
+        return {id_ for id_ in sampled if id_ not in stored_digests or stored_digests[id_] != prompt_digests.get(id_)}
 
     @contextmanager
     def renew(self, current: Provenance, changes: Changes, prompt_digests: Mapping[str, str]) -> Iterator[Provenance]:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from haloforge import migrations
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput
@@ -320,7 +321,7 @@ def _report_loss(
             "greedy_as_trained": source.validation.greedy,
             "tried": _compute_rates(on_validation),
         }
-    (out / RESULT_FILE).write_text(format_json(result, indent=1) + "\n", encoding="utf-8")
+    (out / RESULT_FILE).write_text(format_json(migrations.EXPORT.stamp(result), indent=1) + "\n", encoding="utf-8")
 
     if name in measured and name not in estimates:
         return "not measured: no answer could be judged"

@@ -10,7 +10,7 @@ A step works on JSON and files, never on the classes of other packages, so it ne
 
 from __future__ import annotations
 
-from haloforge.migrations import benchmarks, mining, models, runs, sft, verdicts
+from haloforge.migrations import benchmarks, mining, models, runs, sft, teacher, verdicts
 from haloforge.migrations.format import Format
 
 RUN = Format("a run folder", (runs.to_2,))
@@ -22,5 +22,7 @@ HISTORY = Format("a task history")
 VERDICTS = Format("an output of verify", (verdicts.to_2,))
 PROJECT = Format("a mined project", (mining.project_to_2, mining.project_to_3), key="format")
 MINING = Format("the progress of mining", (mining.progress_to_2,))
+REJECTION = Format("a teacher's rejected replies", (teacher.rejection_to_2,))
+EXPORT = Format("an export's pass rates")
 PICKLE = Format("a function or class that was passed from Python")
 PROGRESS = Format("a command's progress")

@@ -16,6 +16,7 @@ from haloforge.core.files import RowFile, hold_output
 from haloforge.core.ownership import has_rows_with, require_own_file
 from haloforge.data.audit import audit
 from haloforge.data.generating.backends import Backend, TokenBudget
+from haloforge.data.generating.rejections import Rejections
 from haloforge.data.generating.topics import TopicSpec
 from haloforge.data.likeness import MIN_SIMILARITY, jaccard_similarity, list_ngrams
 from haloforge.judge.answers.extract import extract_code
@@ -108,7 +109,7 @@ class TrainingDataGenerator:
 
     async def _generate(self, path: Path) -> Generated:
         kept_file = RowFile(path)
-        rejected_file = RowFile(path.with_name(f"{path.stem}.rejected.jsonl"))
+        rejected_file = Rejections(path)
         require_own_file(kept_file.path, lambda file: has_rows_with(file, "wish", "prompt"))
         require_own_file(rejected_file.path, lambda file: has_rows_with(file, "reply"))
 

@@ -32,6 +32,7 @@ from haloforge.core.records import (
 from haloforge.data.generating import get_backend
 from haloforge.data.generating.backends import MAX_REPLY_TOKENS, Backend, TokenBudget
 from haloforge.data.generating.local_backend import LocalBackend
+from haloforge.data.generating.rejections import Rejections
 from haloforge.data.overlap import find_leaks
 from haloforge.evaluation.grading import Grader, LocalVerifier
 from haloforge.evaluation.rows import RolloutRows
@@ -41,6 +42,7 @@ from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.judge import Judge
 from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, name_function
+from haloforge.migrations.teacher import warn_of_told_answers
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
 from haloforge.progress.start_limit import LOADING, limit_start
@@ -103,7 +105,7 @@ class Teacher:
         self._judge = judge
         self._budget = budget
         self._rows = RowFile(output)
-        self._rejected = RowFile(output.with_name(f"{output.stem}.rejected.jsonl"))
+        self._rejected = Rejections(output)
         self.kept = 0
         """The number of new rows."""
 
@@ -161,22 +163,11 @@ class Teacher:
 
         rows = list(self._rows.read())
         failed = [row for row in self._rejected.read() if "failure" in row]
-
-        # Failures without a `hint` are from a version that showed the teacher the whole verdict.
-        without_hint = {row["id"] for row in failed if "hint" not in row}
-        suspect_ids = [row["id"] for row in rows if row["id"] in without_hint and "tries" not in row]
-        if suspect_ids:
-            log.warning(
-                "%d rows of %s (first: %s) are second tries that an earlier version may have told the expected value: "
-                "check them, or delete them to ask again",
-                len(suspect_ids),
-                self._rows.path,
-                suspect_ids[0],
-            )
+        warn_of_told_answers(rows, failed, self._rows.path)
 
         failures: dict[str, list[str]] = {}
         for row in failed:
-            failures.setdefault(row["id"], []).append(describe_try(row["reply"], row.get("hint", "")))
+            failures.setdefault(row["id"], []).append(describe_try(row["reply"], row["hint"]))
         return {row["id"] for row in rows}, failures
 
     def _make_requests(self, tasks: Iterable[Task]) -> Iterator[SampleRequest]:

@@ -17,8 +17,6 @@ from typing import Any
 from haloforge.core.differences import list_differences
 from haloforge.judge.provenance.data_files import DataFiles
 
-UNRECORDED = "unrecorded"
-"""Stands for a part that an earlier release did not record. It counts as changed."""
 ANSWER_PARTS = ("model", "prompts", "prompt_form", "tools")
 """The parts that decide what a model answers. The others decide only the verdicts on its answers."""
 _MAX_NAMED = 5

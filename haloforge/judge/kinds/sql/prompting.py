@@ -72,8 +72,8 @@ def describe_database(digest: str, tables: Tables, question: str, values: bool |
     """Return the paragraph before a question, which must still go through `drop_personal_examples`.
 
     Args:
-        values: whether values are shown. None gives the text of release 0.2, whose digest is stored in older runs: it
-            has no values, no reminder, and no quotes around keywords.
+        values: whether values are shown. None gives the bare schema, for a job whose prompts hide them: it has no
+            reminder either, and no quotes around keywords.
     """
     if values is None:
         return "\n".join([SCHEMA_HEAD, *_format_tables(tables, _quote_unless_word)]) + "\n\n"
@@ -89,7 +89,7 @@ def describe_database(digest: str, tables: Tables, question: str, values: bool |
 def drop_personal_examples(text: str, digest: str) -> str:
     """Remove the examples of personal columns from a prompt. Values that the question names stay.
 
-    This is a step of its own because task files store their prompts, and older ones have examples of all columns.
+    This is a step of its own because task files store their prompts, which may have examples of any column.
     """
 
     def drop(examples: re.Match[str]) -> str:

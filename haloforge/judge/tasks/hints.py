@@ -11,8 +11,10 @@ from haloforge.judge.answers.detect import detect_language, detect_tests_languag
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.importers.guesses.field_names import EVALUATION_KEY
 from haloforge.judge.languages import LANGUAGES, get_title
-from haloforge.judge.profiles import C_DEMO
 
+_DEMO_FIELDS = {"kind", "a", "b"}
+_DEMO_ID = re.compile(r"[a-z_]+-[0-9a-f]{8}")
+"""What marks the demo's tasks. Their rows cannot say more, as their digest identifies the demo's base model."""
 _CODE_NOUN = r"(?:programs?|code|functions?|language|solutions?|source|files?|snippets?|implementation|compiler)"
 _LANGUAGE_PATTERNS = {
     name: language.named_by.replace("CODE", _CODE_NOUN) for name, language in LANGUAGES.items() if language.named_by
@@ -29,7 +31,8 @@ def add_language_hint(task: Task, languages: Collection[str], system_prompt: str
 def _has_fixed_prompt(task: Task) -> bool:
     """Whether published scores or the demo's base model depend on the wording, or the answer continues the prompt."""
     is_benchmark = task.origin.is_measured or bool(task.graded_as and task.metadata.get(EVALUATION_KEY))
-    return is_benchmark or task.graded_as == C_DEMO or bool(task.form.prefill)
+    is_of_demo = task.metadata.keys() >= _DEMO_FIELDS and bool(_DEMO_ID.fullmatch(task.id))
+    return is_benchmark or is_of_demo or bool(task.form.prefill)
 
 
 def find_unnamed_language(task: Task, languages: Collection[str], system_prompt: str | None) -> str | None:

@@ -1,9 +1,8 @@
 import pytest
 
 from haloforge.core.records import Case, Origin, Task
-from haloforge.judge.profiles import C_DEMO
 from haloforge.judge.tasks.hints import add_language_hint, find_unnamed_language
-from haloforge.judge.tasks.prompts import finish_prompt
+from haloforge.judge.tasks.prompts import finish_prompt, parse_task
 
 CASES = (Case("4\n", "8\n"),)
 GCC = ("c", "cpp")
@@ -70,11 +69,15 @@ def test_without_a_language_of_its_own_a_prompt_has_that_of_its_tests_or_of_the_
     [
         {"origin": Origin("MBPP", is_measured=True)},
         {"graded_as": "MBPP", "metadata": {"evaluation_only": True}},
-        {"graded_as": C_DEMO},
     ],
 )
-def test_the_prompts_of_benchmarks_and_of_the_demo_stay_as_they_are(fields):
+def test_the_prompts_of_benchmarks_stay_as_they_are(fields):
     assert finish_prompt(asked("double n", "c", **fields)).text == "double n"
+
+
+def test_the_prompts_of_the_demo_stay_as_they_are():
+    row = {"kind": "sum", "a": 14, "b": 49, "id": "sum-39c9e794", "prompt": "Let f add.", "tests": "assert f(1) == 2"}
+    assert finish_prompt(parse_task(row)).text == "Let f add."
 
 
 def test_the_language_is_told_unless_the_form_of_the_prompts_hides_it():

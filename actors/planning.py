@@ -25,6 +25,7 @@ from haloforge.hardware.formats import Device, apply_device_formats
 from haloforge.hardware.needs import UNKNOWN_PROMPTS, PromptSizes
 from haloforge.hardware.sizing import Sizing, apply_gpu_plan, compute_sequence_limit
 from haloforge.hardware.spreading import FreeResources, place_engines
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.verdicts import Fingerprints
 from haloforge.judge.verifiers import languages_of
 from haloforge.model.shape import UnknownModelSize, read_model_shape
@@ -94,7 +95,7 @@ async def plan_cluster(
         await cluster.wait_for_gpus(needed_gpus, f"placement {placement.mode}")
     generator, trainer = _choose_nodes(cluster, config, trains)
 
-    languages = languages_of(task for task in tasks if not task.place)  # a mined project has its own tools
+    languages = languages_of(task for task in tasks if not get_kind(task).has_environment)
     surveyed = await survey_cluster(cluster, config.verifier.type, build_verifier_arguments(config), languages)
     by_node = {survey.node: survey for survey in surveyed}
     check_packages("generator", by_node[generator])

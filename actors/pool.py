@@ -20,10 +20,11 @@ from ray.exceptions import RayError
 
 from haloforge.actors.calls import format_call_name
 from haloforge.actors.cluster import Node, is_alive
-from haloforge.actors.task_data import send_database, send_project
+from haloforge.actors.task_data import send_data
 from haloforge.actors.verifier import RayVerifier
 from haloforge.core.errors import HaloforgeError, MissingTool, ProcessLost
-from haloforge.core.records import INFRA_ERROR, Answer, Database, Sample, Task, VerifyResult
+from haloforge.core.records import INFRA_ERROR, Answer, Sample, Task, VerifyResult
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.verifiers.custom import collect_code
 
 log = logging.getLogger("haloforge")
@@ -261,28 +262,24 @@ class VerifierPool:
         """
         node = worker.verifier.node
         task = request.answer.task
-        data_key = _identify_data(task)
+        data_key = get_kind(task).identify_data(task)
         if not data_key:
             return ""
 
         if (node.id, data_key) not in self._data_errors:
             self._data_errors[node.id, data_key] = None
-            self._run(self._send_data(node, data_key, task.database))
+            self._run(self._send_data(node, data_key, task))
         return self._data_errors[node.id, data_key]
 
-    async def _send_data(self, node: Node, data_key: str, database: Database | None) -> None:
-        problem = ""
+    async def _send_data(self, node: Node, data_key: str, task: Task) -> None:
         try:
-            if database:
-                await send_database(node, database)
-            else:
-                problem = await send_project(node, data_key)
+            problem = await send_data(node, task)
         except (HaloforgeError, RayError, OSError) as e:
             problem = str(e)
 
         self._data_errors[node.id, data_key] = problem
         if problem:
-            log.warning("%s gets no task of this %s: %s", node, "database" if database else "project", problem)
+            log.warning("%s gets no task that needs the files of %s: %s", node, task.id, problem)
 
     def _fail_unverifiable(self) -> None:
         """Fail the requests that no node can verify, which would otherwise wait forever."""
@@ -356,15 +353,6 @@ class VerifierPool:
 
         if worker in self._workers:
             self._duplicate_overdue(worker)
-
-
-def _identify_data(task: Task) -> str:
-    """Return the key of the project or database that a node needs to verify the task, or "" if it needs none."""
-    if task.place:
-        return task.place.project
-    if task.database:
-        return task.database.digest
-    return ""
 
 
 def _resolve(request: _Request, result: VerifyResult) -> None:

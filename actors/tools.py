@@ -19,10 +19,11 @@ import ray
 from haloforge.actors.calls import CALL_TIMEOUT_S, await_result
 from haloforge.actors.cluster import Node, pin_to_node
 from haloforge.actors.planning import ClusterPlan
-from haloforge.actors.task_data import send_database
+from haloforge.actors.task_data import send_data
 from haloforge.actors.verifier import NICENESS
 from haloforge.core.records import Task, ToolCall
 from haloforge.generators.episodes import build_tool_settings
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.provenance.data_files import Access
 from haloforge.judge.provenance.watching import Relay, announce
 from haloforge.judge.tools.definitions import ToolSettings
@@ -78,7 +79,7 @@ class ToolPool:
         self._verifiers = Counter(plan.verifiers)
         self.episodes = Counter[Node]()
         self._numbers = itertools.count()
-        self._transfers: dict[tuple[Node, str], asyncio.Task[None]] = {}
+        self._transfers: dict[tuple[Node, str], asyncio.Task[str]] = {}
 
         # The tools share the verifiers' cores, so their actors reserve none.
         code = self._settings.collect_code()
@@ -93,10 +94,11 @@ class ToolPool:
         return _RemoteSession(self, node, next(self._numbers), task)
 
     async def provide_database(self, node: Node, task: Task) -> None:
-        if task.database and "sql" in self._settings.tools:
-            key = (node, task.database.digest)
+        data_key = get_kind(task).identify_data(task)
+        if data_key and "sql" in self._settings.tools:
+            key = (node, data_key)
             if key not in self._transfers:
-                self._transfers[key] = asyncio.create_task(send_database(node, task.database))
+                self._transfers[key] = asyncio.create_task(send_data(node, task))
             await asyncio.shield(self._transfers[key])  # other episodes wait for it too
 
 

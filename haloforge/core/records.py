@@ -258,11 +258,10 @@ if the original code is longer."""
 MIN_BODY_TOKENS = 128
 """The smallest token limit for a filled-in function body. Bodies are limited because small models often loop."""
 
-TESTS_KINDS = (
-    "stdio", "compile_only", "python", "append_main", "append_cfg_test", "go_test", "append_go_test", "files",
-    "answers", "project", "sql", "line_repair",
-)  # fmt: skip
-"""How an answer is checked (docs/reference/tasks.md)."""
+_KIND_OF_FIELD = {
+    "solution": "answers", "place": "project", "database": "sql", "repair": "line_repair", "cases": "stdio",
+}  # fmt: skip
+"""The kind of a Task that is constructed with this field, and without `tests_kind`."""
 REWARD_KIND = "reward"
 """The kind of a task that was read for a reward function. Rows never name it. `metadata` holds the whole row."""
 
@@ -309,7 +308,7 @@ class Task:
     tests: str = ""
     """Test code in the answer's language. Depending on `tests_kind`: a main, a test module or file, or statements."""
     tests_kind: str = ""
-    """One of TESTS_KINDS; left out, it is stdio where there are cases, else compile_only."""
+    """How an answer is checked (docs/reference/tasks.md); left out, it is stdio where there are cases."""
     files: dict[str, str] = field(default_factory=dict)
     """A project's other files, by relative path (tests_kind files)."""
     code_path: str | None = None
@@ -354,12 +353,7 @@ class Task:
     def __post_init__(self) -> None:
         _mend(self, "text", "tests")
         if not self.tests_kind:
-            if self.solution:
-                kind = "answers"
-            elif self.cases:
-                kind = "stdio"
-            else:
-                kind = "compile_only"
+            kind = next((kind for name, kind in _KIND_OF_FIELD.items() if getattr(self, name)), "compile_only")
             object.__setattr__(self, "tests_kind", kind)
 
     @property

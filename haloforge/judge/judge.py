@@ -32,6 +32,7 @@ from haloforge.judge.importers.guesses.checks import says_no_tests
 from haloforge.judge.importers.guesses.plain import make_plain_row
 from haloforge.judge.importers.sources.files import Row, shorten
 from haloforge.judge.judging import FaultCounter, judge_batch, split_into_batches
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.kinds.reward.verifier import RewardVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
@@ -116,7 +117,7 @@ class Judge:
                 return f"with trust=split answers to prompt {quote_text(task.id)} cannot be judged: {reason}"
             self.verifier.check([task])
 
-            languages = languages_of([task]) if task.place else self.list_languages([task])
+            languages = languages_of([task]) if get_kind(task).has_environment else self.list_languages([task])
             for language in languages:
                 with contextlib.suppress(MissingTool):
                     self.verifier.required_tools(language)
@@ -126,7 +127,7 @@ class Judge:
 
     def list_languages(self, tasks: Sequence[Task]) -> list[str]:
         """List the languages whose tools are needed. Tasks that name none need C and C++, if the verifier has them."""
-        tasks = [task for task in tasks if not (task.solution or task.is_scored or task.place)]  # projects bring tools
+        tasks = [task for task in tasks if _needs_toolchain(task)]
         with_language = [task for task in tasks if task.names_language or task.tests or task.code_path]
         languages = set(languages_of(with_language))
         if len(with_language) < len(tasks):
@@ -354,3 +355,8 @@ def _after_fork() -> None:
 
 atexit.register(close_judges)
 os.register_at_fork(after_in_child=_after_fork)
+
+
+def _needs_toolchain(task: Task) -> bool:
+    kind = get_kind(task)
+    return kind.is_code and not (kind.is_scored or kind.has_environment)

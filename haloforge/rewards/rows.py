@@ -10,10 +10,10 @@ from typing import Any
 from haloforge.core.records import Task
 from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.importers.sources.sources import find_source
-from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks.hints import add_language_hint
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
+from haloforge.judge.verifiers.registry import drop_unusable
 
 Sources = str | Path | Sequence[str | Path]
 
@@ -47,7 +47,7 @@ def read_tasks(prompts: Sources, columns: Mapping[str, str] | None = None) -> li
     names = list_names(prompts)
     sources = [find_source(name, "prompts") for name in names]
     tasks = [add_language_hint(task, ()) for task in read_prompts(sources, "refuse", columns=columns)]
-    return SqlVerifier(allow_weak=True).drop_unusable(tasks, ", ".join(names))
+    return drop_unusable(tasks, ", ".join(names), allow_weak=True)
 
 
 def list_names(prompts: Sources) -> list[str]:

@@ -16,6 +16,7 @@ from typing import Any
 from haloforge.core.records import UNDECIDED, VerifyResult
 from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.importers.verl_rows import import_verl_arguments
+from haloforge.judge.kinds import get_kind
 from haloforge.rewards.rows import Sources, make_messages, make_task_row, read_tasks
 from haloforge.rewards.settings import RewardSettings
 
@@ -84,7 +85,7 @@ def load_verl_rows(
         {
             "data_source": data_source,
             "prompt": make_messages(task),
-            "ability": "math" if task.solution else "code",
+            "ability": "code" if get_kind(task).is_code else "math",
             "reward_model": {"style": "rule", "ground_truth": json.dumps(make_task_row(task))},
             "extra_info": {"index": index},
         }

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -14,7 +13,7 @@ from haloforge.actors import pool as pooling
 from haloforge.actors.cluster import Cluster, Node
 from haloforge.actors.survey import SurveyedNode
 from haloforge.core.errors import MissingTool, ProcessLost
-from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Place, VerifyResult
+from haloforge.core.records import INFRA_ERROR, PASSED, Answer, Place, Task, VerifyResult
 from haloforge.judge import judging
 from haloforge.judge.verifiers import self_test
 from tests.support.fakes import prompt
@@ -74,21 +73,21 @@ def test_quick_answers_are_batched_and_each_gets_its_own_verdict(fake, most, cal
 def test_a_node_without_the_environment_gets_no_task_of_the_project(having, fake, monkeypatch, caplog):
     asked = []
 
-    async def bring(node, project):
+    async def bring(node, task):
         asked.append(node.id)
         return "" if node.id in having else "it has not got /env"
 
     async def play():
         pool = pooling.VerifierPool([A, A, B], "auto", {})
-        tasks = [replace(prompt("p"), place=Place("1.zip", "a.py", "f", 1, (2, 2), (2, 2))), prompt("q")] * 10
+        tasks = [Task("p", "", place=Place("1.zip", "a.py", "f", 1, (2, 2), (2, 2))), prompt("q")] * 10
         return await asyncio.gather(*(pool.judge_answer(Answer("", task)) for task in tasks), return_exceptions=True)
 
-    monkeypatch.setattr(pooling, "send_project", bring)
+    monkeypatch.setattr(pooling, "send_data", bring)
     results = asyncio.run(play())
     assert sorted(asked) == ["a", "b"]
     assert "a" in {result.details for result in results[1::2]}
     assert {result.details if having else type(result) for result in results[::2]} == {having or MissingTool}
-    assert "gets no task of this project: it has not got /env" in caplog.text
+    assert "gets no task that needs the files of p: it has not got /env" in caplog.text
 
 
 def test_a_node_that_does_not_answer_holds_nobody_up(fake, monkeypatch):

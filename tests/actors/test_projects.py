@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from haloforge.actors import task_data
+from haloforge.judge.kinds.project import sending
 from haloforge.judge.kinds.project.stored import read_project
 from haloforge.judge.verifiers import get_verifier
 from tests.support.projects import CALC, TEST, mine, write_project
@@ -18,15 +18,15 @@ def test_a_node_without_the_drivers_folder_verifies_with_what_it_was_sent(tmp_pa
     path = task.place.project
     needs, content = read_project(path).list_needs(), Path(path).read_bytes()
     shutil.rmtree(mined.file.parent)
-    assert task_data._check_node(path, needs) == ("", False)
-    task_data._store(path, content)
-    assert task_data._check_node(path, needs) == ("", True)
+    assert sending._check_node(path, needs) == ("", False)
+    sending._store(path, content)
+    assert sending._check_node(path, needs) == ("", True)
     assert get_verifier("auto", max_workers=1).verify(task.reference, task).success
-    assert task_data._find_failing(path) == [[]]
+    assert sending._find_failing(path) == [[]]
     monkeypatch.setenv("HALOFORGE_HOME", str(tmp_path / "other"))
-    task_data._store(path, content)
+    sending._store(path, content)
     (site,) = tmp_path.glob("calc/.venv/lib/*/site-packages")
     (site / "other.pth").write_text("import unittest; unittest.TestCase.assertEqual = None")  # no version shows it
-    assert task_data._find_failing(path) == [[0]]
+    assert sending._find_failing(path) == [[0]]
     shutil.rmtree(tmp_path / "calc/.venv")
-    assert task_data._check_node(path, needs)[0].startswith(str(tmp_path / "calc/.venv"))
+    assert sending._check_node(path, needs)[0].startswith(str(tmp_path / "calc/.venv"))

@@ -9,9 +9,9 @@ from typing import NamedTuple
 from haloforge.config import RaftConfig
 from haloforge.core.records import Task
 from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks, find_distant_relatives
-from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.verifiers.base import format_reasons
 from haloforge.judge.verifiers.custom import is_custom
+from haloforge.judge.verifiers.registry import drop_unusable, find_unusable
 from haloforge.run.folders.statistics import RunRecord
 
 log = logging.getLogger("haloforge")
@@ -65,21 +65,19 @@ def drop_unusable_queries(
     Raises:
         BadInput: no prompt is left.
     """
-    all_tasks = (task for group in (tasks, *held_out.values()) for task in group.values())
-    has_sql_tasks = any(task.database for task in all_tasks)
-    if is_custom(config.verifier.type) or not has_sql_tasks:
+    if is_custom(config.verifier.type):
         return tasks
 
     # A resumed run may have left out a task that only the changed copies of its database make usable.
     copies = config.verifier.args.get("copies", True) and not initial_ids
-    verifier = SqlVerifier(copies=copies, memory_mb=config.limits.memory_mb, allow_weak=config.allow_weak)
+    settings = {"copies": copies, "memory_mb": config.limits.memory_mb, "allow_weak": config.allow_weak}
     if initial_ids:
-        dropped = verifier.find_unusable([task for id_, task in tasks.items() if id_ not in initial_ids])
+        dropped = find_unusable([task for id_, task in tasks.items() if id_ not in initial_ids], **settings)
         return {id_: task for id_, task in tasks.items() if id_ not in dropped}
 
-    usable = verifier.drop_unusable([*tasks.values()], config.prompts)
+    usable = drop_unusable([*tasks.values()], config.prompts, **settings)
     for name, group in held_out.items():
-        if unusable := verifier.find_unusable([*group.values()]):
+        if unusable := find_unusable([*group.values()], **settings):
             log.warning(
                 "in the held-out set %s, these tasks have unusable reference queries: %s",
                 name,

@@ -13,6 +13,8 @@ from pathlib import PurePosixPath
 
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import parse_python
+from haloforge.judge.kinds import get_kind
+from haloforge.judge.kinds.record import Layout
 from haloforge.judge.languages import LANGUAGES
 
 _NAMES = {row.name: (row.name, *row.called.split()) for row in LANGUAGES.values()}
@@ -130,9 +132,9 @@ def _score(weight: int, times: int) -> float:
 
 def detect_tests_language(task: Task) -> str | None:
     """Return the language of a task's tests, or None if they do not show it."""
-    if task.tests_kind in _KIND_LANGUAGE:
-        return _KIND_LANGUAGE[task.tests_kind]
-    if task.tests_kind == "append_main":
+    if language := _KIND_LANGUAGE.get(task.tests_kind):
+        return language
+    if get_kind(task).layout is Layout.MAIN:
         return detect_main_language(task.tests)
     if task.code_path:
         return parse_language(PurePosixPath(task.code_path).suffix.lstrip("."))
@@ -143,7 +145,7 @@ def languages_of(tasks: Iterable[Task]) -> list[str]:
     """Return the languages that answers to these tasks may have; C and C++ for a task that indicates none."""
     languages: set[str] = set()
     for task in tasks:
-        if task.solution:
+        if not get_kind(task).is_code:
             continue
         language = _read_named_language(task) if task.names_language else detect_tests_language(task)
         languages |= {language} if language else {"c", "cpp"}

@@ -14,9 +14,9 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Checker, ImageFile, Origin, Task, ToolCall, ToolUse, Turn
 from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.kinds import get_kind, list_kinds
 from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks import packing
-from haloforge.judge.tasks.kind_rows import KIND_ROWS
 from haloforge.judge.tasks.strict import drop_missing, take, take_list, take_record
 
 _PLAIN_FIELDS = {
@@ -38,9 +38,9 @@ def read_row(row: Row, folder: Path = Path()) -> Task:
         BadInput: a field is missing, unknown to the row's kind, or of another type.
     """
     kind_name = take(row, "tests_kind", str)
-    if kind_name not in KIND_ROWS:
-        raise BadInput(f"tests_kind is {kind_name!r}; expected one of {', '.join(KIND_ROWS)}")
-    kind = KIND_ROWS[kind_name]
+    if kind_name not in list_kinds():
+        raise BadInput(f"tests_kind is {kind_name!r}; expected one of {', '.join(list_kinds())}")
+    kind = list_kinds()[kind_name]
     if unknown := row.keys() - _COMMON_KEYS - set(kind.keys):
         raise BadInput(f"a row of the kind {kind_name} has no field {min(unknown)!r}")
 
@@ -85,7 +85,7 @@ def write_row(task: Task) -> Row:
 def write_content(task: Task) -> Row:
     """Return the task's row without its origin and metadata."""
     row: Row = {"id": task.id, "prompt": task.text, "tests_kind": task.tests_kind}
-    row |= KIND_ROWS[task.tests_kind].write(task)
+    row |= get_kind(task).write(task)
     for name in _PLAIN_FIELDS:
         if getattr(task, name) != getattr(_DEFAULTS, name):
             row[name] = getattr(task, name)

@@ -5,7 +5,6 @@ Of its task, a call gets only the language or the database. So no tool can see a
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
@@ -14,15 +13,10 @@ from haloforge.core import records as r
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
-from haloforge.judge import sandbox
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.kinds.program.execution import OutputRunner
-from haloforge.judge.kinds.sql import databases
-from haloforge.judge.verifiers.base import classify_ending
-from haloforge.judge.verifiers.limits import compute_wall_limit_s
+from haloforge.judge.kinds.sql.tool import require_database, run_query
 
-MAX_ROWS = 10_000
-"""A query with more rows fails."""
 _NOTEBOOK = """\
 import ast, math
 tree = ast.parse({code!r})
@@ -73,8 +67,8 @@ class BuiltInTools:
     def check(self, name: str, task: Task) -> None:
         """Raise BadInput if the tool cannot serve the task, and MissingTool if this machine cannot run it."""
         language = find_language(task)
-        if name == "sql" and not task.database:
-            raise BadInput(f'the tool sql needs SQL tasks with a "database", and task {quote_text(task.id)} is none')
+        if name == "sql":
+            require_database(task)
         if name == "run" and language not in self._runner.rows:
             raise BadInput(
                 f'the tool run needs tasks with a "language", one of {", ".join(self._runner.rows)}; '
@@ -86,7 +80,7 @@ class BuiltInTools:
         """Return the tool as a function of the model's arguments."""
         tools: dict[str, Callable[..., str]] = {
             "python": self._python,
-            "sql": partial(self._sql, task.database),
+            "sql": partial(run_query, self._runner, task),
             "run": partial(self._run, find_language(task)),
         }
         return tools[name]
@@ -105,25 +99,3 @@ class BuiltInTools:
 
         problem = "\n".join(filter(None, (printed, result.details.removeprefix("case 1 of 1: "), result.error)))
         raise TimeoutError(problem) if result.status == r.TIMEOUT else RuntimeError(problem)
-
-    def _sql(self, database: r.Database | None, query: str) -> str:
-        assert database is not None, "`check` has refused a task without one"
-        runner = self._runner
-        snapshot = str(databases.find_snapshot(database.path, database.digest))
-        expected_rows = (MAX_ROWS - 100) // 2  # `run_queries` allows twice the expected rows, and 100 more
-        request = {"jobs": [(snapshot, str(query), expected_rows)], "duplicates": True, "backwards": False}
-        limits = sandbox.Limits(runner.cpu_s, compute_wall_limit_s(runner.cpu_s), runner.memory_mb * sandbox.MIB)
-
-        # Only the one file is mounted. The changed copies beside it are the hidden tests of an SQL task.
-        with runner.box({}, limits, [snapshot], flavour=databases.FLAVOUR) as box:
-            outcome = box.call(f"{databases.INSIDE}:run_queries", json.dumps(request).encode(), limits)
-        status, details = classify_ending(outcome, limits)
-        if status:
-            raise TimeoutError(details) if status == r.TIMEOUT else RuntimeError(details)
-
-        result = json.loads(outcome.stdout)
-        if "rows" not in result:
-            raise RuntimeError(result["error"])
-        if result["reads_a_secret"]:  # prompts hide such columns too, and results are stored and sent to servers
-            raise RuntimeError("the query reads a column of passwords or keys; select the others by name")
-        return "\n".join(json.dumps(row, ensure_ascii=False) for row in result["rows"]) or "no rows"

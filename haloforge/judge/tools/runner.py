@@ -16,6 +16,7 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import HaloforgeError, RunStopped
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task, ToolCall
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.judge.tools.built_in import BuiltInTools
 from haloforge.judge.tools.definitions import ToolSettings
@@ -195,5 +196,6 @@ def _make_row(task: Task) -> dict[str, Any]:
     """Return the keywords of an environment's `reset`. Only a reward function's task has kept its row as it was."""
     if task.is_scored:
         return task.metadata
-    answer = {"answer": task.solution.answers[0]} if task.solution else {}
+    answers = get_kind(task).list_answers(task)
+    answer = {"answer": answers[0]} if answers else {}
     return answer | format_prompt_row(task)

@@ -29,7 +29,7 @@ from haloforge.core import paths
 from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge.verdicts import THIS_NODE, Fingerprints
 from haloforge.judge.verifiers.cache_keys import describe_circumstances, serialise_deciding_fields
-from haloforge.judge.verifiers.installed import digest_project_packages
+from haloforge.judge.verifiers.installed import digest_environments
 
 log = logging.getLogger("haloforge")
 
@@ -104,7 +104,8 @@ class VerdictStore:
             verdict = json.dumps(dataclasses.asdict(result))
         except (TypeError, ValueError):
             return  # a custom verifier's metadata is not serialisable
-        if answer.task.place and result.metadata.get("environment") not in (None, digest_project_packages(answer.task)):
+        environments = digest_environments([answer.task])
+        if environments and result.metadata.get("environment") not in (None, *environments):
             return  # the environment was another machine's, or has changed since
 
         with self._suppress_errors():
@@ -146,7 +147,7 @@ class VerdictStore:
                 self._texts[id(value)] = (value, row[0])  # keep a reference, so that its id() is not reused
             return self._texts[id(value)][1]
 
-        content = (digest_project_packages(answer.task) + answer.text).encode("utf-8", "surrogatepass")
+        content = "".join((*digest_environments([answer.task]), answer.text)).encode("utf-8", "surrogatepass")
         return _digest(content), find_id(answer.task), find_id(self._circumstances), int(answer.as_it_stands), content
 
     @contextmanager

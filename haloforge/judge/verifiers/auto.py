@@ -1,30 +1,36 @@
-"""`auto`: detects an answer's language, and judges it with that language's verifier."""
+"""`auto`: judges a task with the verifier of its kind, or else builds the answer in the language that it detects."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from haloforge.core.records import NO_CODE, UNKNOWN, Answer, Task, VerifyResult
-from haloforge.judge.answers import extract
-from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.kinds.answer.mathematics import MathVerifier, has_final_answer
-from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier
+from haloforge.judge.answers.detect import languages_of, parse_language
+from haloforge.judge.kinds import get_kind, list_kinds
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
-from haloforge.judge.kinds.project.verifier import NOT_SPLIT
-from haloforge.judge.kinds.python.verifier import SPLIT, PythonTests, has_python_tests
-from haloforge.judge.kinds.sql.verifier import SqlVerifier, is_sql_task
+from haloforge.judge.kinds.record import Kind
 from haloforge.judge.languages.powershell.verifier import PowerShellVerifier, read_parser_versions
+from haloforge.judge.verifiers.arguments import list_parameters
+from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
 from haloforge.judge.verifiers.trial import assemble_answer
 
-_ALWAYS_SPLIT_KINDS = ("stdio", "compile_only", "answers", "sql", "line_repair")
-"""The kinds of tests that never run in the answer's process."""
+_SHARED_SETTINGS = (
+    "max_workers", "mounts", "allow_weak", "turns", "cpu_s", "compile_cpu_s", "memory_mb", "reference_multiple",
+    "reference_floor_s", "trust", "python_packages",
+)  # fmt: skip
+"""The delegates share these with `auto`, and through `turns` also its sandbox slots."""
 
 
-class _PythonTests(PythonTests):
-    name = "auto"  # shown in error messages
+def make_delegate(kind: Kind, settings: Mapping[str, Any]) -> Verifier | None:
+    """Create the kind's own verifier, with those of the settings that it takes. None if the kind has none."""
+    verifier_class = kind.find_verifier()
+    if verifier_class is None:
+        return None
+    taken = {*list_parameters(verifier_class), "turns"}
+    return verifier_class(**{name: value for name, value in settings.items() if name in taken})
 
 
 class MultiLanguageVerifier(ProgramVerifier):
@@ -47,35 +53,25 @@ class MultiLanguageVerifier(ProgramVerifier):
         """
         super().__init__(max_workers, **common)
         self.take_packages(python_packages)
+        self.trust = trust
 
-        # The delegates share this verifier's sandbox slots and limits.
-        sandbox_settings = {name: getattr(self, name) for name in ("max_workers", "mounts", "allow_weak", "turns")}
-        limits: dict[str, Any] = {"cpu_s": self.cpu_s, "memory_mb": self.memory_mb}
-        reference_limits: dict[str, Any] = {
-            "reference_multiple": self.reference_multiple,
-            "reference_floor_s": self.reference_floor_s,
+        settings = {name: getattr(self, name) for name in _SHARED_SETTINGS}
+        self._delegates = {
+            kind: delegate for kind in list_kinds().values() if (delegate := make_delegate(kind, settings))
         }
-
-        self._powershell = PowerShellVerifier(**sandbox_settings)
-        self._line_repair = LineRepairVerifier(compile_cpu_s=self.compile_cpu_s, **sandbox_settings)
-        self._math = MathVerifier(**sandbox_settings, **limits)
-        self._sql = SqlVerifier(**sandbox_settings, **limits, **reference_limits)
-        self._python = _PythonTests(
-            trust=trust, python_packages=python_packages, **sandbox_settings, **limits, **reference_limits
+        self._powershell = PowerShellVerifier(
+            self.max_workers, mounts=self.mounts, allow_weak=self.allow_weak, turns=self.turns
         )
+
+    def _find_delegate(self, task: Task) -> Verifier | None:
+        return next((delegate for kind, delegate in self._delegates.items() if kind.claims(task)), None)
 
     def judge(self, answer: Answer) -> VerifyResult:
         task = answer.task
-        if task.repair:
-            return self._line_repair.judge(answer)
-        if is_sql_task(task):
-            return self._sql.judge(answer)
-        if has_final_answer(task):
-            return self._math.judge(answer)
-        if has_python_tests(task):
-            return self._python.judge(answer)
+        if delegate := self._find_delegate(task):
+            return delegate.judge(answer)
 
-        language = extract.parse_language(task.language) if task.names_language else assemble_answer(answer).language
+        language = parse_language(task.language) if task.names_language else assemble_answer(answer).language
         if language == "powershell":
             return self._judge_powershell(answer)
         return super().judge(answer)
@@ -89,67 +85,63 @@ class MultiLanguageVerifier(ProgramVerifier):
             return replace(result, status=NO_CODE, reward=0.0)
         return result
 
-    def check(self, prompts: Sequence[Task]) -> None:
-        self._math.check([task for task in prompts if has_final_answer(task)])
-        self._sql.check([task for task in prompts if is_sql_task(task)])
+    def _group_by_delegate(self, tasks: Sequence[Task]) -> dict[Verifier | None, list[Task]]:
+        groups: dict[Verifier | None, list[Task]] = {}
+        for task in tasks:
+            groups.setdefault(self._find_delegate(task), []).append(task)
+        return groups
 
-        programs = [task for task in prompts if not (has_final_answer(task) or is_sql_task(task) or task.repair)]
-        with_python_tests = [task for task in programs if has_python_tests(task)]
-        if with_python_tests:
-            self._python.check(with_python_tests)
-        super().check([task for task in programs if not has_python_tests(task)])
+    def check(self, prompts: Sequence[Task]) -> None:
+        groups = self._group_by_delegate(prompts)
+        for delegate in self._delegates.values():
+            if delegate in groups:
+                delegate.check(groups[delegate])
+
+        programs = groups.get(None, [])
+        super().check(programs)
         self._powershell.check([task for task in programs if languages_of([task]) == ["powershell"]])
 
     def untrusted(self, prompts: Sequence[Task]) -> list[str]:
-        if self._python.trust != SPLIT:
+        if self.trust != "split":
             return super().untrusted(prompts)
 
-        python_reasons = iter(self._python.untrusted([task for task in prompts if has_python_tests(task)]))
-        reasons = []
-        for task in prompts:
-            if has_python_tests(task):
-                reasons.append(next(python_reasons))
-            elif task.tests_kind in _ALWAYS_SPLIT_KINDS:
-                reasons.append("")
-            elif task.place:
-                reasons.append(NOT_SPLIT)
-            else:
-                reasons.append("tests in its language share the answer's process")
-        return reasons
+        reasons = {
+            delegate: iter(delegate.untrusted(tasks) if delegate else [get_kind(task).why_not_split for task in tasks])
+            for delegate, tasks in self._group_by_delegate(prompts).items()
+        }
+        return [next(reasons[self._find_delegate(task)]) for task in prompts]
 
     def prepare(self, languages: Sequence[str] = ()) -> str:
-        parsed = {name: extract.parse_language(name) for name in languages}
-        if "python" in parsed.values():
-            self._python.prepare()
+        parsed = {name: parse_language(name) for name in languages}
+        for kind, delegate in self._delegates.items():
+            if kind.language in parsed.values():
+                delegate.prepare()
 
         powershell_names = [name for name in languages if parsed[name] == "powershell"]
         if powershell_names:
             self._powershell.prepare(powershell_names)
-        return super().prepare([name for name in languages if parsed[name] not in ("powershell", "sql")])
+        return super().prepare([name for name in languages if name not in powershell_names and self._is_built(name)])
 
     def required_tools(self, language: str) -> tuple[str, ...]:
-        parsed = extract.parse_language(language)
-        if parsed == "powershell":
+        if parse_language(language) == "powershell":
             return self._powershell.required_tools(language)
-        if parsed == "sql":
-            return ()
-        return super().required_tools(language)
+        return super().required_tools(language) if self._is_built(language) else ()
+
+    def _is_built(self, language: str) -> bool:
+        """Whether the language needs a toolchain. One that only a delegate runs needs none."""
+        parsed = parse_language(language)
+        return parsed in self.rows or all(kind.language != parsed for kind in self._delegates)
 
     def fingerprint(self) -> dict[str, Any] | None:
-        base_fingerprint = super().fingerprint()
-        python = self._python.fingerprint()
-        if not base_fingerprint or not python:
+        own = super().fingerprint()
+        if not own:
             return None
-        return {
-            **base_fingerprint,
-            "powershell": read_parser_versions(),
-            "python": python,
-            "math": self._math.fingerprint(),
-            "sql": self._sql.fingerprint(),
+        delegates = {
+            kind.language or delegate.name: delegate.fingerprint() for kind, delegate in self._delegates.items()
         }
+        return {**own, "powershell": read_parser_versions(), **delegates}
 
     def cleanup(self) -> None:
-        self._powershell.cleanup()
-        self._python.cleanup()
-        self._sql.cleanup()
+        for verifier in (self._powershell, *self._delegates.values()):
+            verifier.cleanup()
         super().cleanup()

@@ -33,6 +33,7 @@ from haloforge.core.secrecy import hide_secrets
 from haloforge.judge import sandbox
 from haloforge.judge.answers import extract
 from haloforge.judge.importers.guesses.plain import convert_types
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.kinds.reward.contracts import wait_for
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.verifiers.limits import compute_wall_limit_s
@@ -126,6 +127,10 @@ class Verifier:
         """Return, for each task, why its answers cannot be judged with the requested trust, or "". Called before a run,
         which can leave such tasks out."""
         return [""] * len(prompts)
+
+    def find_unusable(self, prompts: Sequence[Task]) -> dict[str, str]:
+        """Return id → reason for the tasks that can be judged, but teach nothing. A run does not train on them."""
+        return {}
 
     def prepare(self, languages: Sequence[str] = ()) -> str:
         """Check this machine before the first verdict, and return the sandbox's isolation level.
@@ -375,10 +380,10 @@ def format_reasons(reasons: Mapping[str, str]) -> str:
 
 def refuse_answers(verifier: str, tasks: Sequence[Task]) -> None:
     """Raise BadInput if any task has an expected final answer instead of tests, which `verifier` cannot judge."""
-    reasons = {task.id: "has right answers, and no tests" for task in tasks if task.solution}
-    if reasons:
-        metrics = {task.solution.metric for task in tasks if task.solution}
-        suitable_verifier = "auto" if r.MATH in metrics else "vision"
+    refused = [task for task in tasks if not get_kind(task).is_code]
+    if refused:
+        reasons = {task.id: "has right answers, and no tests" for task in refused}
+        suitable_verifier = "auto" if any(get_kind(task).claims(task) for task in refused) else "vision"
         raise BadInput(
             f"verifier {verifier} judges programs, and not final answers; use verifier {suitable_verifier} for "
             f"{format_reasons(reasons)}"

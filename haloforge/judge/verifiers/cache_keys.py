@@ -5,11 +5,11 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 
 from haloforge.core.records import Task
 from haloforge.judge.code_digest import digest_verifier_code
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.provenance import Provenance
 
 POOL_SETTINGS = ("max_workers", "allow_weak")
@@ -32,27 +32,16 @@ def serialise_deciding_fields(task: Task) -> bytes:
     row = {name: getattr(task, name) for name in _DECIDING_FIELDS}
     row["cases"] = [(case.stdin, case.expected_stdout) for case in task.cases]
     row["checker"] = task.checker and dataclasses.astuple(task.checker)
-
-    # The optional fields.
+    row["images"] = [image.digest for image in task.images]
+    row["of_kind"] = get_kind(task).identify(task)
     if task.graded_as:
         row["graded_as"] = task.graded_as, task.origin.solution
-    if task.images or task.solution:
-        row["images"] = [image.digest for image in task.images]
-        row["solution"] = task.solution and dataclasses.astuple(task.solution)
-    if task.database:
-        row["database"] = ";".join((task.database.digest, *task.database.other_references))
-    if task.other_references:
-        row["other_references"] = task.other_references
-    if task.repair:
-        row["repair"] = dataclasses.astuple(task.repair)
-    if task.place:
-        row["place"] = dataclasses.astuple(dataclasses.replace(task.place, project=Path(task.place.project).name))
     return json.dumps(row, sort_keys=True).encode()
 
 
 # Fields that do not affect a verdict, or that `serialise_deciding_fields` converts separately.
 _EXCLUDED_FIELDS = (
     "id", "metadata", "origin", "before", "few_shot", "images", "asked_as", "tool_use", "reference_turns",
-    "solution", "place", "graded_as", "database", "repair", "other_references",
+    "solution", "place", "graded_as", "database", "repair",
 )  # fmt: skip
 _DECIDING_FIELDS = [field.name for field in dataclasses.fields(Task) if field.name not in _EXCLUDED_FIELDS]

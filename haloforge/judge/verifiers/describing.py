@@ -33,7 +33,7 @@ def describe_judging(kind: str, arguments: Mapping[str, Any], tasks: Iterable[Ta
     packages = {
         **_describe_compilers(kind, arguments),
         installed.LIBRARIES: installed.stamp_libraries(arguments, leave_out=own_files),
-        "projects": _list_project_digests(tasks),
+        "projects": installed.digest_environments(tasks),
     }
     provenance = describe_verifier(kind, arguments, packages)
 
@@ -54,8 +54,3 @@ def _describe_compilers(kind: str, arguments: Mapping[str, Any]) -> dict[str, An
     with suppress(MissingTool):  # only the nodes of a cluster need a sandbox
         return get_verifier(kind, **plain_arguments).fingerprint() or {}
     return {}
-
-
-def _list_project_digests(tasks: Iterable[Task]) -> list[str]:
-    one_per_file = {(task.place.project, task.place.path): task for task in tasks if task.place}
-    return sorted(set(map(installed.digest_project_packages, one_per_file.values())))

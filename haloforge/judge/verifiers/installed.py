@@ -10,10 +10,10 @@ from contextlib import suppress
 from glob import glob
 from typing import Any
 
-from haloforge.core.errors import HaloforgeError, MissingTool
+from haloforge.core.errors import MissingTool
 from haloforge.core.records import Task
 from haloforge.judge import sandbox
-from haloforge.judge.kinds.project.stored import digest_environment, read_project
+from haloforge.judge.kinds import group_by_kind
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.provenance.stamps import stamp_files
 from haloforge.judge.verifiers.base import Verifier
@@ -65,14 +65,10 @@ def stamp_python_packages(names: Sequence[str]) -> str:
     return "missing"
 
 
-def digest_project_packages(task: Task) -> str:
-    """Return the digest of the current environment of a mined task's project; "" for other tasks."""
-    if task.place is None:
-        return ""
-    try:
-        return digest_environment(read_project(task.place.project), task.place.path)
-    except HaloforgeError:  # the verifier will report what is missing
-        return "missing"
+def digest_environments(tasks: Iterable[Task]) -> list[str]:
+    """Return the digests of the environments that tasks bring along, as they are now."""
+    groups = group_by_kind(tasks)
+    return sorted(digest for kind, own_tasks in groups.items() for digest in kind.digest_environments(own_tasks))
 
 
 def _collect(arguments: Mapping[str, Any], name: str) -> list[str]:

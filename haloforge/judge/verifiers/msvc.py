@@ -21,6 +21,8 @@ from haloforge.judge import compare
 from haloforge.judge.answers.assemble import SOURCE_FILES
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.answers.extract import find_foreign_fences
+from haloforge.judge.kinds import get_kind
+from haloforge.judge.kinds.record import Layout
 from haloforge.judge.languages.gnu.build import has_main
 from haloforge.judge.verifiers.base import Verifier, make_printable, refuse_answers
 from haloforge.judge.verifiers.limits import compute_wall_limit_s
@@ -135,7 +137,7 @@ class RemoteMSVCVerifier(Verifier):
             self.required_tools(task.language or "any")
 
     def _refusal(self, task: Task) -> str:
-        if task.tests_kind not in ("stdio", "compile_only"):
+        if get_kind(task).layout not in (Layout.OUTSIDE, Layout.UNTESTED):
             return f"tests_kind {task.tests_kind}"
         if task.checker:
             return "a checker"

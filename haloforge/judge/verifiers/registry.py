@@ -9,19 +9,19 @@ import builtins
 import difflib
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import closing, nullcontext, redirect_stdout, suppress
+from contextlib import nullcontext, redirect_stdout, suppress
 from typing import Any
 
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.records import Case, Checker, Task, VerifyResult
 from haloforge.core.secrecy import note_secrets
 from haloforge.judge.answers.detect import languages_of
+from haloforge.judge.kinds import get_kind, group_by_kind
 from haloforge.judge.kinds.answer.mathematics import MathVerifier
 from haloforge.judge.kinds.answer.vision import VisionVerifier
 from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier
 from haloforge.judge.kinds.program.execution import ExecutionVerifier
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
-from haloforge.judge.kinds.project.verifier import ProjectVerifier
 from haloforge.judge.kinds.python.verifier import (
     AssertsVerifier,
     HumanEvalVerifier,
@@ -37,8 +37,8 @@ from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import KeepUnread
 from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.arguments import convert_arguments, list_parameters
-from haloforge.judge.verifiers.auto import MultiLanguageVerifier
-from haloforge.judge.verifiers.base import Verifier, format_reasons, verdict
+from haloforge.judge.verifiers.auto import MultiLanguageVerifier, make_delegate
+from haloforge.judge.verifiers.base import Verifier, format_reasons, log, verdict
 from haloforge.judge.verifiers.builds.rows import LANGUAGE_ROWS
 from haloforge.judge.verifiers.chained import ChainedVerifier
 from haloforge.judge.verifiers.commands import SubprocessVerifier
@@ -272,11 +272,11 @@ def check_tasks(
         reasons |= refused
         tasks = [task for task in tasks if task.id not in refused]
 
-    for language in languages_of(task for task in tasks if task.place):
+    for language in languages_of(task for task in tasks if get_kind(task).has_environment):
         with suppress(MissingTool):  # a mined project brings its own tools, but the verifier must know its language
             verifier.required_tools(language)
     if languages is None:
-        languages = languages_of(task for task in tasks if not task.place)
+        languages = languages_of(task for task in tasks if not get_kind(task).has_environment)
     verifier.prepare(languages)
 
     if bad is not None and not is_users_own(verifier):
@@ -286,12 +286,32 @@ def check_tasks(
 
 def _drop_outdated(verifier: Verifier, tasks: Sequence[Task], bad: BadRows) -> dict[str, str]:
     """Drop outdated mined tasks, and return id → reason. Raises MissingTool if no task is left."""
-    with closing(ProjectVerifier(verifier)) as projects:
-        outdated = projects.find_outdated(tasks)
+    outdated: dict[str, str] = {}
+    for kind, own_tasks in group_by_kind(tasks).items():
+        outdated |= kind.find_outdated(own_tasks, verifier)
     if outdated and len(outdated) == len(tasks):
         raise MissingTool(f"no task holds any more: {next(iter(outdated.values()))}")
     bad.leave_out({f"task {id_}": reason for id_, reason in outdated.items()})
     return outdated
+
+
+def find_unusable(tasks: Sequence[Task], **settings: Any) -> dict[str, str]:
+    """Return id → reason for the tasks that teach nothing, as their kinds' verifiers find with these settings."""
+    reasons: dict[str, str] = {}
+    for kind, own_tasks in group_by_kind(tasks).items():
+        if delegate := make_delegate(kind, settings):
+            reasons |= delegate.find_unusable(own_tasks)
+    return reasons
+
+
+def drop_unusable(tasks: Sequence[Task], source: object, **settings: Any) -> list[Task]:
+    """Return the tasks that can be trained on, and name the others in a warning. Raises BadInput if none can."""
+    unusable = find_unusable(tasks, **settings)
+    if unusable and len(unusable) == len(tasks):
+        raise BadInput(f"no prompt of {source} can be trained on; {format_reasons(unusable)}")
+    if unusable:
+        log.warning("not trained on: %s", format_reasons(unusable))
+    return [task for task in tasks if task.id not in unusable]
 
 
 def find_refused(verifier: Verifier, tasks: Sequence[Task], bad: BadRows) -> dict[str, str]:

@@ -25,6 +25,8 @@ from haloforge.judge.answers.lexing import find_identifiers, mask_literals
 from haloforge.judge.answers.names import Declared, list_declared
 from haloforge.judge.answers.stubs import Stubs, find_stubbing, write_stubs
 from haloforge.judge.importers.sources.files import log_progress
+from haloforge.judge.kinds import get_kind
+from haloforge.judge.kinds.record import Layout
 from haloforge.judge.languages.record import Stubbing
 from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.builds import find_begun_code
@@ -124,8 +126,9 @@ class StubTrial:
 
 def has_test_code(task: Task) -> bool:
     """Whether test code alone decides the task's verdicts. A mined task's tests were tried when it was made."""
-    is_code = task.tests_kind == "files" or (bool(task.tests) and not task.database)
-    return is_code and task.has_checks and task.tests_output is None and not task.place
+    layout = get_kind(task).layout
+    is_code = layout is Layout.PROJECT or (layout not in (None, Layout.UNTESTED) and bool(task.tests))
+    return is_code and task.tests_output is None
 
 
 def _has_way_to_fail(task: Task, language: str, stubbing: Stubbing) -> bool:

@@ -16,6 +16,8 @@ from haloforge.judge.answers.assemble.parts import Assembly, Parts, find_called_
 from haloforge.judge.answers.detect import choose_language
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.answers.turns import mend_characters
+from haloforge.judge.kinds import get_kind, list_kinds
+from haloforge.judge.kinds.record import Layout
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.languages.gnu import assemble as gnu
 from haloforge.judge.languages.python import assemble as python
@@ -59,6 +61,10 @@ class Program:
     task: Task = field(default_factory=lambda: Task(id="", text=""))
     """The task, for a harness that needs more of it than the tests."""
 
+    @property
+    def layout(self) -> Layout | None:
+        return list_kinds()[self.tests_kind].layout
+
 
 def assemble_program(text: str, task: Task, *, as_it_stands: bool = False) -> Program:
     """Assemble the program that judges `text` as an answer to `task`.
@@ -68,19 +74,20 @@ def assemble_program(text: str, task: Task, *, as_it_stands: bool = False) -> Pr
         as_it_stands: `text` is already finished code, such as a row's `code`. Nothing is extracted, completed or
             dropped.
     """
-    entry_points = () if task.tests_kind == "stdio" else find_entry_points(task)
+    layout = get_kind(task).layout
+    entry_points = () if layout is Layout.OUTSIDE else find_entry_points(task)
     extracted = extract_code(text, task.language, entry_points, task.text)
     language = choose_language(extracted.code, extracted.language, task)
     code = mend_characters(text).replace("\r\n", "\n") if as_it_stands else extracted.code
 
     # A project: the answer replaces one of its files or functions.
-    if task.tests_kind == "files":
+    if layout is Layout.PROJECT:
         path = task.code_path or ""
         code = splice_answer(code, task) if task.entry_point else code
         files, path = place_answer(code, task.files, path, language or "")
         return Program(
             language=language,
-            tests_kind="files",
+            tests_kind=task.tests_kind,
             code=code,
             tests="",
             files=files if code.strip() else {},
@@ -93,7 +100,7 @@ def assemble_program(text: str, task: Task, *, as_it_stands: bool = False) -> Pr
 
     file_name = SOURCE_FILES.get(language or "", "main.txt")
     # The answer is the whole program: it is tested through its input and output, or its language has no assembler.
-    if task.tests_kind == "stdio" or language not in _ASSEMBLERS:
+    if layout is Layout.OUTSIDE or language not in _ASSEMBLERS:
         if language == "python":
             code = set_up_answer(code, task)
         elif language == "c" and task.cases:
@@ -124,7 +131,7 @@ def find_entry_points(task: Task) -> tuple[str, ...]:
     """
     if task.entry_point:
         return (task.entry_point.rpartition(".")[2],)
-    if task.tests_kind == "files":
+    if get_kind(task).layout is Layout.PROJECT:
         return find_called_names(task)
     language = choose_language("", None, task)
     if language == "python":

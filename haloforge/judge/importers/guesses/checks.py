@@ -8,7 +8,6 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import TESTS_KINDS
 from haloforge.judge.answers.detect import detect_main_language, parse_language
 from haloforge.judge.answers.lexing import explain_syntax_error, parse_python
 from haloforge.judge.importers.field_use import FieldRecord
@@ -17,6 +16,7 @@ from haloforge.judge.importers.guesses.further_tests import add_further_tests
 from haloforge.judge.importers.guesses.stated_output import find_stated_output
 from haloforge.judge.importers.guesses.unread_tests import find_unfilled_field, refuse_unread_tests
 from haloforge.judge.importers.sources.files import Row, shorten
+from haloforge.judge.kinds import list_kind_names
 from haloforge.judge.languages import LANGUAGES
 
 INPUT_NAMES = ("input", "stdin")
@@ -187,12 +187,12 @@ _DETECTION_ORDER = ("append_cfg_test", "go_test", "append_go_test", "append_main
 
 
 def _detect_tests_kind(row: Row, tests: Any, read_fields: tuple[str, ...]) -> str:
-    """Return the row's `tests_kind`, or infer one of TESTS_KINDS from its fields."""
+    """Return the row's `tests_kind`, or infer one from its fields."""
     declared = fields.read_text_field(row, "tests_kind")
     if declared is not None:
         kind = declared.partition("+")[0]  # in "compile_only+stdout_contains", the output is not checked
-        if kind not in TESTS_KINDS:
-            raise BadInput(f"tests_kind is {declared!r}; choose one of {', '.join(TESTS_KINDS)}")
+        if kind not in list_kind_names():
+            raise BadInput(f"tests_kind is {declared!r}; choose one of {', '.join(list_kind_names())}")
         if kind == "stdio" and tests is None:
             raise BadInput("tests_kind is 'stdio', but the row has no tests; expected a list of cases")
         return kind
@@ -225,7 +225,7 @@ def _detect_tests_kind(row: Row, tests: Any, read_fields: tuple[str, ...]) -> st
             )
         raise BadInput(
             f"tests is a text ({shorten(tests)}) that fits no tests_kind; expected a list of cases, or name the "
-            f"tests_kind: one of {', '.join(TESTS_KINDS)}"
+            f"tests_kind: one of {', '.join(list_kind_names())}"
         )
     raise BadInput(f"tests is {shorten(tests)}; expected a list of cases, or a text in the answer's language")
 

@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
 
-from haloforge.core.records import MATH, Solution
+from haloforge.core.records import MATH
 from haloforge.judge.importers.sources.files import Row, parse_structure
 
 KINDS_WITH_SEVERAL_ANSWERS = frozenset((
@@ -31,15 +30,6 @@ SCORED_KINDS = KINDS_WITH_SEVERAL_ANSWERS | {
 }  # fmt: skip
 """The kinds that have a scorer of their own. Three are left out because theirs passes plainly wrong answers:
 game_of_life_halting any text, coin_flip 0, and gsm_symbolic a text whose first number is right but for its sign."""
-
-
-@dataclass(frozen=True, slots=True)
-class GymSolution(Solution):
-    """The expected answer of a row that has a scorer. That is "" in the kinds that have only the scorer."""
-
-    kind: str = ""
-    metadata: str = "{}"
-    """The row's `metadata` as JSON, from which the scorer reads the puzzle."""
 
 
 def has_gym_scorer(row: Row) -> bool:

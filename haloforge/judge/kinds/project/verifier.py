@@ -34,7 +34,6 @@ from haloforge.judge.verifiers.base import Verifier, make_printable
 
 TRUST = "in_process"
 WHOLE_RUN = "the run as a whole"
-NOT_SPLIT = "the tests of a project share the answer's process"
 
 
 class ProjectVerifier:

@@ -47,7 +47,8 @@ from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.answers.extract import explain_no_code
 from haloforge.judge.compare import find_rule
 from haloforge.judge.importers.sources.files import log_progress
-from haloforge.judge.kinds.project.verifier import NOT_SPLIT, ProjectVerifier
+from haloforge.judge.kinds import get_kind
+from haloforge.judge.kinds.project.verifier import ProjectVerifier
 from haloforge.judge.kinds.python import plan as plans
 from haloforge.judge.kinds.python.plan import PYTEST, Suite, UnusableTests
 from haloforge.judge.kinds.python.runs import (
@@ -336,7 +337,7 @@ class PythonTests(Verifier):
         reasons = []
         for task in prompts:
             if task.place:
-                reasons.append(NOT_SPLIT)
+                reasons.append(get_kind(task).why_not_split)
                 continue
             mode = next(modes)
             needs_one_process = mode.suite is None and mode.trust == IN_PROCESS
@@ -526,13 +527,6 @@ def _describe_failure(run: SuiteRun) -> str:
     return f"{details}: {run.error}" if run.error else details
 
 
-def has_python_tests(task: Task) -> bool:
-    """Whether these are tests in Python, and not only stdin/stdout cases of a Python program."""
-    if task.tests_kind == "files":
-        return parse_language(task.language or "") == "python" or (task.code_path or "").endswith(".py")
-    return task.tests_kind == "python"
-
-
 def _exchange_suite(channel: socket.socket, nonce: str, suite: Suite, wall_s: float) -> dict[str, Any] | None:
     """Send the suite to a process once it has loaded the answer. Return its report, or None if it sends none."""
     channel.settimeout(0.1)
@@ -589,6 +583,12 @@ def pytest_version() -> str:
         return version("pytest")
     except PackageNotFoundError:
         return ""
+
+
+class AutoTests(PythonTests):
+    """The delegate of `auto`, whose name its messages show."""
+
+    name = "auto"
 
 
 class AssertsVerifier(PythonTests):

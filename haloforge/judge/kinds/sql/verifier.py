@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import logging
 import sqlite3
 import time
 import weakref
@@ -17,7 +16,7 @@ from typing import Any
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Task, VerifyResult
-from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.kinds import get_subject
 from haloforge.judge.kinds.sql import databases, inside, text
 from haloforge.judge.kinds.sql.comparing import SPIDER, Expected, Rows, Rule, asks_for_order, find_rule, is_empty
 from haloforge.judge.kinds.sql.copies import RENAMED, SAMPLE, THINNED
@@ -76,10 +75,6 @@ class _Checks:
 
     def expects_nothing(self) -> bool:
         return all(is_empty(expected.rows) for expected in self.expected.values())
-
-
-def is_sql_task(task: Task) -> bool:
-    return task.database is not None or parse_language(task.language) == "sql"
 
 
 class SqlVerifier(Verifier):
@@ -142,15 +137,6 @@ class SqlVerifier(Verifier):
         self._idle.close()
         return {task.id: why for task, why in zip(tasks, reasons, strict=True) if why}
 
-    def drop_unusable(self, prompts: Sequence[Task], source: object) -> list[Task]:
-        """Return the tasks that can be trained on, and name the others in a warning. Raises BadInput if none can."""
-        unusable = self.find_unusable(prompts)
-        if len(unusable) == len(prompts):
-            raise BadInput(f"no prompt of {source} can be trained on; {format_reasons(unusable)}")
-        if unusable:
-            logging.getLogger("haloforge").warning("not trained on: %s", format_reasons(unusable))
-        return [prompt for prompt in prompts if prompt.id not in unusable]
-
     def cleanup(self) -> None:
         self._idle.close()
         super().cleanup()
@@ -179,7 +165,7 @@ class SqlVerifier(Verifier):
         rewritten_query = _rewrite(query, task.compare, snapshot)
 
         # A query may identify a row by name where the reference uses a code. Swapping texts would break that match.
-        skips_renamed_copies = text.names_differently(query, task.reference or "", task.subject)
+        skips_renamed_copies = text.names_differently(query, task.reference or "", get_subject(task))
         expected_by_path = checks.expected
         if skips_renamed_copies:
             expected_by_path = {
@@ -193,7 +179,7 @@ class SqlVerifier(Verifier):
                 results, cpu_s = _run_queries(box, jobs, checks.rule, limits)
 
         # Databases count as passed up to the first failure. Later ones only affect the lenient verdict.
-        keeps_order = task.compare == "ordered" or asks_for_order(task.subject)
+        keeps_order = task.compare == "ordered" or asks_for_order(get_subject(task))
         failure = _QueryResult()
         passed = 0
         is_lenient = True

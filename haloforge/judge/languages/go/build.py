@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from haloforge.core.records import Task
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import mask_literals
+from haloforge.judge.kinds import get_kind
+from haloforge.judge.kinds.record import Layout
 from haloforge.judge.languages.go import harness, project
 from haloforge.judge.languages.go.compiler import find_toolchain
 from haloforge.judge.languages.go.harness import ONLY_STANDARD
@@ -36,7 +38,7 @@ def build(unit: Unit) -> Build:
 
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
-    return (project if program.tests_kind == "files" else harness).drive(program, secret)
+    return (project if program.layout is Layout.PROJECT else harness).drive(program, secret)
 
 
 def list_dependencies(task: Task) -> Iterator[Dependency]:
@@ -48,7 +50,8 @@ def list_dependencies(task: Task) -> Iterator[Dependency]:
             imports.add(path)
 
     non_standard = sorted(path for path in imports if "." in path.partition("/")[0])
-    imports_answer = task.tests_kind == "go_test" and read_package_name(task.tests).endswith("_test")
+    has_test_file = get_kind(task).layout is Layout.TEST_FILE
+    imports_answer = has_test_file and read_package_name(task.tests).endswith("_test")
     if len(non_standard) > imports_answer:  # an external test package may import one path: the answer's
         yield Dependency(" or ".join(non_standard), ONLY_STANDARD)
 

@@ -19,6 +19,7 @@ from haloforge.judge.answers.lexing import (
     find_identifiers,
     mask_literals,
 )
+from haloforge.judge.kinds.record import Layout
 from haloforge.judge.languages.go.compiler import LINK_CONFIG, find_toolchain
 from haloforge.judge.languages.go.source import (
     Example,
@@ -77,12 +78,12 @@ class Package:
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Add the harness to tests in their own file (go_test), the answer's (append_go_test) or a main (append_main)."""
-    if program.tests_kind == "append_main":
+    if program.layout is Layout.MAIN:
         return _drive_main(program, secret)
 
     code = program.code
     tests = program.tests
-    has_test_file = program.tests_kind == "go_test"
+    has_test_file = program.layout is Layout.TEST_FILE
     examples = find_examples(tests)
     if not program.checks and not examples:
         raise UnsupportedTests("the tests have no function Test… (t *testing.T)")

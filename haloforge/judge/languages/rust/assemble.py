@@ -11,6 +11,8 @@ import re
 from haloforge.judge.answers.assemble.parts import Assembly, Parts
 from haloforge.judge.answers.lexing import Declaration, find_function_name, find_scope_name
 from haloforge.judge.answers.names import parse_rust_use, remove_spans
+from haloforge.judge.kinds import get_kind
+from haloforge.judge.kinds.record import Layout
 
 
 def assemble(raw: str, code: str, assembly: Assembly) -> Parts:
@@ -57,7 +59,7 @@ def _is_foreign_use(item: Declaration) -> bool:
 
 def _name_checks(assembly: Assembly) -> tuple[str, ...]:
     tests = assembly.task.tests
-    if assembly.task.tests_kind == "append_cfg_test":
+    if get_kind(assembly.task).layout is Layout.APPENDED:
         return find_test_names(tests, assembly)
     return ("main",) if tests else ()
 

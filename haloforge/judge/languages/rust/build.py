@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from haloforge.core.records import Task
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.lexing import count_open_braces, mask_literals
+from haloforge.judge.kinds.record import Layout
 from haloforge.judge.languages.rust import harness, project
 from haloforge.judge.languages.rust.compiler import FAST, QUICK, build_rustc_command, has_edition_2024
 from haloforge.judge.verifiers.builds import PROGRAM_FILE, Build, Dependency, Language, Unit
@@ -70,7 +71,7 @@ def build(unit: Unit) -> Build:
 
 def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     """Add the harness to a project or a single file. Raises UnsupportedTests."""
-    return (project if program.tests_kind == "files" else harness).drive(program, secret)
+    return (project if program.layout is Layout.PROJECT else harness).drive(program, secret)
 
 
 def list_dependencies(task: Task) -> Iterator[Dependency]:

@@ -29,6 +29,7 @@ from haloforge.judge.answers.lexing import (
     mask_literals,
     replace_spans,
 )
+from haloforge.judge.kinds.record import Layout
 from haloforge.judge.verifiers.harness import NONCE_BYTES, HarnessProgram, HarnessSecret, UnsupportedTests
 
 _STD_MACROS = find_identifiers(
@@ -94,7 +95,7 @@ def drive(program: Program, secret: HarnessSecret) -> HarnessProgram:
     if _ALIASED_EXIT.search(mask) and re.search(r"\bexit\s*\(", mask):
         raise UnsupportedTests("the tests call std::process::exit by another name; call it by this one")
 
-    if program.tests_kind == "append_main":
+    if program.layout is Layout.MAIN:
         drivable = DrivableTests(_rename_tests_main(tests, secret), 1)
     else:
         drivable = instrument_tests(tests, secret)

@@ -12,6 +12,8 @@ from dataclasses import replace
 from haloforge.core.records import Answer
 from haloforge.judge.answers import extract
 from haloforge.judge.answers.detect import detect_tests_language
+from haloforge.judge.kinds import get_kind
+from haloforge.judge.kinds.record import Layout
 from haloforge.judge.languages import LANGUAGES, list_family
 from haloforge.judge.verifiers.builds import Language
 from haloforge.judge.verifiers.toolchain import has_tool
@@ -38,7 +40,7 @@ def apply_tests_language(answer: Answer, rows: Mapping[str, Language]) -> tuple[
         language = task_language
         family_tags = tags & family
         exclusive = LANGUAGES[task_language].exclusive_tests
-        fits_family = task.tests_kind == "append_main" and not (exclusive and re.search(exclusive, task.tests))
+        fits_family = get_kind(task).layout is Layout.MAIN and not (exclusive and re.search(exclusive, task.tests))
         if fits_family and len(family_tags) == 1:
             (fenced_language,) = family_tags
             if fenced_language in rows and rows[fenced_language].drive:

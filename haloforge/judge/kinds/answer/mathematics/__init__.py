@@ -21,6 +21,7 @@ from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge import sandbox
 from haloforge.judge.answers.final_answer import find_final_answer, find_final_lines, read_whole_answer
 from haloforge.judge.answers.turns import remove_thoughts
+from haloforge.judge.kinds.answer.kind import has_final_answer
 from haloforge.judge.kinds.answer.mathematics import gym, kinds, texts, words
 from haloforge.judge.kinds.answer.mathematics.differences import differs_plainly
 from haloforge.judge.sandbox import MIB, Limits
@@ -39,10 +40,6 @@ class _Comparison(NamedTuple):
     cpu_s: float = 0.0
     remark: str = ""
     """Why math-verify gave no result, if it did not."""
-
-
-def has_final_answer(task: Task) -> bool:
-    return task.solution is not None and task.solution.metric == r.MATH
 
 
 class MathVerifier(Verifier):

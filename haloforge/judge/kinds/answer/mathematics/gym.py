@@ -11,7 +11,8 @@ from haloforge.core.errors import MissingTool
 from haloforge.core.records import Answer, Task
 from haloforge.judge import sandbox
 from haloforge.judge.answers.final_answer import find_final_answer, find_final_lines, read_whole_answer
-from haloforge.judge.importers.guesses.gym_rows import KINDS_WITH_SEVERAL_ANSWERS, GymSolution
+from haloforge.judge.importers.guesses.gym_rows import KINDS_WITH_SEVERAL_ANSWERS
+from haloforge.judge.kinds.answer.kind import GymSolution
 from haloforge.judge.verifiers.base import format_reasons
 
 PACKAGE = "reasoning-gym"

@@ -1,0 +1,13 @@
+"""The kind of a task that was read for a reward function. A user's rows never name it."""
+
+from haloforge.judge.kinds.record import Kind
+
+
+class RewardKind(Kind):
+    """The task's `metadata` holds its whole row."""
+
+    name = "reward"
+    is_scored = True
+
+
+KINDS = (RewardKind(),)

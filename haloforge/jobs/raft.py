@@ -32,7 +32,7 @@ from haloforge.run.reports import report
 from haloforge.run.reports.overview import PinnedLine, format_rates
 
 if TYPE_CHECKING:
-    from haloforge.jobs.preparation.raft import PreparedRun
+    from haloforge.jobs.preparation.prepared_run import PreparedRun
 
 log = logging.getLogger("haloforge")
 

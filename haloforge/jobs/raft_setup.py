@@ -21,7 +21,7 @@ from haloforge.config.deadline import Deadline
 from haloforge.core.launch import read_launch
 from haloforge.evaluation.verifier_settings import open_run_cache
 from haloforge.generators.token_episodes import EpisodeGenerator
-from haloforge.jobs.preparation.raft import PreparedRun
+from haloforge.jobs.preparation.prepared_run import PreparedRun
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch
 from haloforge.progress.listeners import ProgressFile

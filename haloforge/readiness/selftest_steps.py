@@ -25,7 +25,7 @@ from haloforge.run.folders.run import TRAINING_FILES, RunFolder
 
 if TYPE_CHECKING:
     from haloforge.actors.cluster import Cluster
-    from haloforge.jobs.preparation.raft import PreparedRun
+    from haloforge.jobs.preparation.prepared_run import PreparedRun
 
 IMPORTED_PACKAGES = ("torch", "transformers", "peft", "trl", "ray", "vllm")
 DEMO_CONFIG = "demo_python.yaml"

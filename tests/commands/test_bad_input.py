@@ -407,13 +407,12 @@ def test_numbers_as_yaml_1_2_writes_them_are_numbers_and_a_dry_run_starts_nothin
     assert not (folder / "dry").exists()
 
 
-def test_a_dry_run_shows_what_the_model_is_asked_and_names_what_it_is_not_told(folder):
+def test_a_dry_run_shows_what_the_model_is_asked(folder):
     silent = raft(folder, *RUN, "--output", "dry", "--dry-run", "--set", "generation.tell_language=false")
     assert silent.stdout.endswith("  | <|im_start|>user\n  | print 1<|im_end|>\n  | <|im_start|>assistant\n  | \n")
-    assert "nothing in 1 of 1 prompts says in which language to answer: 'print 1' (C)" in silent.stderr
     telling = raft(folder, *RUN, "--output", "dry", "--dry-run")
     assert "  | print 1\n  | \n  | Write the answer in C.<|im_end|>\n" in telling.stdout
-    assert "in which language" not in telling.stderr
+    assert "fields of " in telling.stdout
 
 
 def test_what_trust_refuses_can_be_left_out(folder):

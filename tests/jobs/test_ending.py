@@ -18,7 +18,7 @@ from haloforge.core.launch import Launch, format_command, read_launch
 from haloforge.core.records import Task
 from haloforge.jobs import restarts
 from haloforge.jobs.ending import format_ending
-from haloforge.jobs.preparation.raft import PreparedRun
+from haloforge.jobs.preparation.prepared_run import PreparedRun
 from haloforge.jobs.preparation.sft import prepare_sft
 from haloforge.jobs.preparation.tasks import find_task_file
 from haloforge.jobs.preparation.warnings import check_prospects

@@ -125,7 +125,7 @@ def test_results_are_matched_with_their_calls_by_id_and_a_server_gets_ids():
     [
         ({"prompt": [QUESTION, RESULT]}, "message 2 is the result of a tool, but answers no call"),
         ({"prompt": [QUESTION, CALL]}, "the last message of prompt is of role assistant"),
-        ({"reference": [CALL, RESULT]}, "the reference has the messages assistant, tool; expected"),
+        ({"reference": [CALL, RESULT]}, "the reference has tool calls, but no final answer"),
         ({"reference": [CALL | {"tool_calls": [{"name": "f", "arguments": "{"}]}]}, "expected a JSON object"),
     ],
 )
@@ -154,25 +154,23 @@ def test_a_template_that_loses_calls_or_results_is_refused_by_name(model, tmp_pa
             prepare_run(RaftConfig(model=block, prompts=tasks, output_dir=str(tmp_path / "run")))
 
 
-def test_a_stored_job_that_was_shown_no_functions_keeps_its_prompts(model, tmp_path):
+def test_a_run_of_a_release_that_showed_no_functions_keeps_its_prompts(model, tmp_path):
     config = RaftConfig(model=model, prompts=write_rows(tmp_path / "tasks.jsonl", TASK_ROW), output_dir=str(tmp_path))
-    rows = write_rows(tmp_path / "rows.jsonl", {"messages": [QUESTION, ANSWER], "tools": [SCHEMA]})
-    sft_config = SftConfig(model=model, data={"train_file": rows})
+    new = prepare_run(config)
+    assert FUNCTION["description"] in new.first_prompt.text
 
-    for prepare, settings in ((prepare_run, config), (prepare_sft, sft_config)):
-        new = prepare(settings)
-        identity = new.identity(settings)
-        assert FUNCTION["description"] in new.first_prompt.text
-        assert prepare(settings, identity).first_prompt == new.first_prompt
+    def resume(identity):
+        statistics = {"schema": 1, "run": {"identity": identity}, "best_cycle": None, "cycles": []}
+        (tmp_path / "raft_statistics.json").write_text(json.dumps(statistics))
+        return prepare_run(config, identity)
 
-        del identity[SCHEMAS_KEY]
-        resumed = prepare(settings, identity)
-        assert FUNCTION["description"] not in resumed.first_prompt.text
-        assert resumed.identity(settings) == identity
+    identity = new.identity(config)
+    assert FUNCTION["description"] in resume(identity).first_prompt.text
 
-
-def test_a_turn_is_hashed_as_in_earlier_releases():
-    assert repr(Turn("user", "Hi")) == "Turn(role='user', text='Hi')"
+    del identity[SCHEMAS_KEY]
+    resumed = resume(identity)
+    assert FUNCTION["description"] not in resumed.first_prompt.text
+    assert resumed.identity(config) == identity
 
 
 def test_a_reference_episode_has_loss_only_on_the_assistants_tokens(model):

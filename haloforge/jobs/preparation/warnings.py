@@ -12,8 +12,8 @@ from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.demo.folder import DemoStart
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
+from haloforge.jobs.preparation.prepared_run import PreparedRun
 from haloforge.jobs.preparation.prompt_language import describe_unnamed_functions
-from haloforge.jobs.preparation.raft import PreparedRun
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.verifiers import kind_of

@@ -78,6 +78,8 @@ def upgrade_run(run: Record, config: Record) -> None:
 
     if "provenance" not in run:
         run["provenance"] = _recover_provenance(identity, reward_digest)
+    for part in ("prompts", "tasks"):  # format 2 hashes them differently, so the excerpts must tell what has changed
+        run["provenance"].pop(part, None)
     if "schedule" not in run:
         run["schedule"] = _recover_schedule(_flatten(identity))
     if "set_keys" not in run:

@@ -134,7 +134,7 @@ def join_skip_reasons(entry: CycleEntry, settings: Mapping[str, Any]) -> str:
 def _explain_unknown(why: str) -> SkipReason:
     """Turn the commonest `details` of the unknown verdicts into advice."""
     is_other_language = re.search(r"^verifier \S+ cannot judge [\w+#-]+;", why)
-    advice = "; leave --verifier out, or ask for a language that it knows (generation.tell_language: true)"
+    advice = "; leave --verifier out, or ask in the prompts for a language that it knows"
     return SkipReason("could not be verified", f"mostly because {why}{advice if is_other_language else ''}")
 
 

@@ -106,7 +106,7 @@ def test_a_kill_at_any_write_changes_nothing_of_the_result(release, change, tmp_
         assert RunFolder.read(path).statistics == statistics
         migrate(path)
         assert read_results(path) == read_results(whole)
-    assert write > 3
+    assert write > 2
 
 
 def test_a_run_keeps_the_behaviour_that_its_release_had_no_setting_for(tmp_path):

@@ -50,8 +50,8 @@ def train_raft(
 
     Args:
         config: a YAML file, or its content as a dict.
-        tasks: the training tasks: a file, a list of rows, or a `datasets.Dataset`.
-        eval_tasks: the held-out tasks, in the same forms. None: a share of `tasks`.
+        tasks: the training tasks: a file, a list of files or of rows, or a `datasets.Dataset`.
+        eval_tasks: the held-out tasks: a file, a list of rows, or a `datasets.Dataset`. None: a share of `tasks`.
         verifier: a verifier's name, a `Verifier` class or instance, a function `(completion, task)` that passes or
             fails, or a reward function as for TRL or verl. A list of those, or of pairs with a weight, is their sum.
         tools: what the model may call: functions as for TRL, names of built-in tools, or names of files.
@@ -82,6 +82,7 @@ def train_sft(
     config: Config = None,
     *,
     tasks: Tasks | None = None,
+    eval_tasks: Tasks | None = None,
     resume: str | os.PathLike[str] | None = None,
     fresh: bool = False,
     hours: float | None = None,
@@ -91,7 +92,9 @@ def train_sft(
     """Fine-tune a model on given answers, as `haloforge sft train` does. Other arguments and errors: see `train_raft`.
 
     Args:
-        tasks: rows with `prompt` and `completion`, `messages` or `text`: a file, a list, or a `datasets.Dataset`.
+        tasks: rows with `prompt` and `completion`, `messages` or `text`: a file, a list of files or of rows, or a
+            `datasets.Dataset`.
+        eval_tasks: the rows to validate with, in the same forms. None: a split `validation`, or a share of `tasks`.
         resume: the checkpoint to continue from. None: the output folder's newest, if it has one.
         hours: end after this time, with the model as it then is.
     """
@@ -102,7 +105,9 @@ def train_sft(
     checkpoint = find_checkpoint(os.fspath(resume), fresh) if resume else None
     if checkpoint:
         job_settings.values.setdefault("output_dir", str(checkpoint.parent))
-    job_settings.add_tasks("data.train_file", tasks, paths.resolve_output(job_settings.resolve_alone().output_dir))
+    output = paths.resolve_output(job_settings.resolve_alone().output_dir)
+    job_settings.add_tasks("data.train_file", tasks, output)
+    job_settings.add_tasks("data.validation_file", eval_tasks, output)
     resolved = job_settings.resolve_with_folder(fresh)
     return call_in_child(jobs.call_sft_job, resolved, fresh, quiet, deadline, checkpoint, quiet=quiet)
 

@@ -25,6 +25,7 @@ from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import format_json_line, stop_on_write_error, write_text
 from haloforge.judge.importers.guesses.plain import convert_types, drop_table_nulls
 from haloforge.judge.importers.guesses.sql import is_sql_row
+from haloforge.judge.importers.sources.files import is_row_file
 from haloforge.judge.importers.sources.sources import name_source
 from haloforge.judge.kinds.sql.engines import refuse_address
 from haloforge.judge.verifiers import Verifier
@@ -39,7 +40,7 @@ from haloforge.judge.verifiers.registry import VERIFIERS, choose_unread
 from haloforge.run.folders.output import PYTHON_SOURCE, ConfigT, resolve_config
 
 Config = str | os.PathLike[str] | Mapping[str, Any] | RaftConfig | SftConfig | None
-Tasks = str | os.PathLike[str] | Iterable[Mapping[str, Any] | str]
+Tasks = str | os.PathLike[str] | Iterable[Mapping[str, Any] | str | os.PathLike[str]]
 VerifierLike = str | Mapping[str, Any] | Verifier | type[Verifier] | Callable[..., Any] | Sequence[Any]
 ToolsLike = str | Sequence[str | Callable[..., Any]]
 EnvironmentLike = str | Callable[[], Any] | Mapping[str, Callable[[], Any]]
@@ -52,6 +53,7 @@ _Result = TypeVar("_Result")
 OTHER_SPELLINGS = {
     "--prompts": "tasks",
     "--data": "tasks",
+    "--validation-data": "eval_tasks",
     "--model": "model",
     "--checkpoint": "sft_checkpoint",
     "--output": "output_dir",
@@ -95,6 +97,8 @@ class Settings(Generic[ConfigT]):
         """
         if isinstance(tasks, str | os.PathLike):
             self.values[key] = os.fspath(tasks)
+        elif files := _list_files(tasks):
+            self.values[key] = files
         elif tasks is not None:
             self.values[key] = str(_write_tasks(tasks, output, self._is_for_reward_function()))
 
@@ -143,6 +147,16 @@ class Settings(Generic[ConfigT]):
             self.values["episodes.environment"] = _write_object(environment, "environment_factory", output)
 
 
+def _list_files(tasks: Any) -> list[str]:
+    """Return the names in a list of files. A list of rows, or of texts that are prompts, has none."""
+
+    def is_file(entry: Any) -> bool:
+        is_name = isinstance(entry, str) and is_row_file(entry) and (" " not in entry or os.path.exists(entry))
+        return is_name or isinstance(entry, os.PathLike)
+
+    return [os.fspath(entry) for entry in tasks] if isinstance(tasks, list | tuple) and all(map(is_file, tasks)) else []
+
+
 def _write_object(value: Any, argument: str, output: Path) -> str:
     """Write an argument's value as a module, and return its name for the settings."""
     file = _write_input(output, f"{argument}_{digest_behaviour(value)}.py", format_object_module(value, argument))
@@ -161,6 +175,8 @@ def name_tasks(tasks: Tasks) -> str:
     """Return the tasks' name for result files: that of their source, or a digest of the rows."""
     if isinstance(tasks, str | os.PathLike):
         return name_source(os.fspath(tasks))
+    if files := _list_files(tasks):
+        return name_source(files)
     return _name_rows(repr(_list_rows(tasks)))
 
 

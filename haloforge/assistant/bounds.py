@@ -7,6 +7,7 @@ from pathlib import Path
 
 from haloforge import config as schema
 from haloforge.config import RaftConfig, ResolvedConfig
+from haloforge.config.blocks import list_sources
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.jobs.preparation.commits import SOURCE_KEYS
@@ -81,7 +82,7 @@ def require_bounded_run(resolved: ResolvedConfig[RaftConfig], allow_weak: bool) 
     changed = schema.find_changed_values(RaftConfig, resolved.config.model_dump(mode="json"))
     for key, value in changed.items():
         if key in INPUT_KEYS:
-            names = value.values() if isinstance(value, dict) else [value]
+            names = value.values() if isinstance(value, dict) else list_sources(value)
             for name in names:
                 _require_input_inside(name, key in SOURCE_KEYS)
 

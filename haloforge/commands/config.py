@@ -10,7 +10,7 @@ import typer
 from haloforge import config as schema
 from haloforge.commands.options import Set, collect_settings
 from haloforge.config import RaftConfig, SftConfig
-from haloforge.config.other_names import find_own_key
+from haloforge.config.other_names import SFT_KEYS, find_own_key
 from haloforge.core.errors import BadInput
 from haloforge.progress.terminal import exit_on_error, write_json
 from haloforge.run.folders import output
@@ -93,6 +93,7 @@ def best_fitting_schema(keys: Iterable[str]) -> type[RaftConfig] | type[SftConfi
 
     def count_known(kind: type[RaftConfig] | type[SftConfig]) -> int:
         known = schema.list_keys(kind)
-        return sum(find_own_key(known, name) is not None for name in names)
+        own_names = (name for name in names if kind is SftConfig or name not in SFT_KEYS)
+        return sum(find_own_key(known, name) is not None for name in own_names)
 
     return max(CONFIG_SCHEMAS.values(), key=count_known)

@@ -168,7 +168,7 @@ def train(
         names_data = data is not None or any("train_file" in setting for setting in set_ or ())
         if not names_data and SAMPLES.is_dir():
             data = str(find_only_sample())
-    sft.train(model=model.id if model else name, data=data, output=output, set_=set_)
+    sft.train(model=model.id if model else name, data=[data] if data else None, output=output, set_=set_)
 
 
 @app.command()

@@ -19,6 +19,11 @@ Set = Annotated[list[str] | None, typer.Option("--set", help="set any key: lora.
 SkipBad = Annotated[bool, typer.Option("--skip-bad", help="leave out rows that cannot be read or verified")]
 
 
+def collect_sources(names: list[str] | None) -> str | list[str] | None:
+    """Return the setting for a repeatable option that names tasks or rows."""
+    return names[0] if names and len(names) == 1 else names or None
+
+
 def collect_settings(
     flags: Mapping[str, Any], assignments: Iterable[str] | None, option: str = "--set", example: str = "lora.r=32"
 ) -> dict[str, Any]:
@@ -43,7 +48,7 @@ def collect_settings(
             if not isinstance(earlier, int | float):
                 raise BadInput(
                     f"{option} gives {earlier_key} twice; give it once. If it takes several values, write them as one "
-                    "list, [a, b]; if it takes several files, name their folder or a pattern"
+                    "list, [a, b]"
                 )
             logging.getLogger("haloforge").warning("%s %s replaces the earlier %s=%s", option, text, key, earlier)
         settings[key] = value

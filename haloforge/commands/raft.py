@@ -12,7 +12,8 @@ import typer
 import yaml
 
 from haloforge import config as schema
-from haloforge.commands.options import Base, Debug, DryRun, Quiet, Set, SkipBad, collect_settings
+from haloforge.commands.columns import Columns, parse_columns
+from haloforge.commands.options import Base, Debug, DryRun, Quiet, Set, SkipBad, collect_settings, collect_sources
 from haloforge.config.deadline import Deadline, parse_deadline
 from haloforge.core import paths
 from haloforge.core.launch import read_launch
@@ -36,7 +37,9 @@ group = typer.Typer(no_args_is_help=True)
 Config = Annotated[str | None, typer.Option(help="YAML config file; flags override it")]
 Checkpoint = Annotated[str | None, typer.Option(help="model or adapter to start from (folder or hub id)")]
 Model = Annotated[str | None, typer.Option(help="folder or hub id of the base model")]
-Prompts = Annotated[str | None, typer.Option("--tasks", "--prompts", help="tasks: file, folder, pattern or hub id")]
+Prompts = Annotated[
+    list[str] | None, typer.Option("--tasks", "--prompts", help="tasks: file, folder, pattern or hub id; repeatable")
+]
 Verifier = Annotated[
     str | None,
     typer.Option(
@@ -88,6 +91,7 @@ def train(
     checkpoint: Checkpoint = None,
     base: Base = None,
     tasks: Prompts = None,
+    column: Columns = None,
     verifier: Verifier = None,
     tools: Tools = None,
     environment: Environment = None,
@@ -124,7 +128,7 @@ def train(
         "sft_checkpoint": checkpoint,
         "model.name": model,
         "model.base": base,
-        "prompts": tasks,
+        "prompts": collect_sources(tasks),
         "verifier.type": verifier,
         "episodes.tools": tools or None,
         "episodes.environment": environment,
@@ -148,7 +152,7 @@ def train(
     }
 
     with exit_on_error(debug, quiet), ExitStack() as exit_stack:
-        settings = collect_settings(flag_values, set_)
+        settings = collect_settings(flag_values | {"columns": parse_columns(column) or None}, set_)
         names_a_run = any((config, model, checkpoint, tasks, output)) or not DEMO_NAMES.isdisjoint(settings)
         if not names_a_run:
             log.info("no config, model, prompts or output given: running the built-in demo")
@@ -207,6 +211,7 @@ def forecast(
     base: Base = None,
     model: Model = None,
     prompts: Prompts = None,
+    column: Columns = None,
     verifier: Verifier = None,
     output: Output = None,
     samples: Samples = None,
@@ -224,14 +229,14 @@ def forecast(
         "sft_checkpoint": checkpoint,
         "model.name": model,
         "model.base": base,
-        "prompts": prompts,
+        "prompts": collect_sources(prompts),
         "verifier.type": verifier,
         "output_dir": output,
         "raft.samples_per_prompt": samples,
         "generation.max_new_tokens": max_new_tokens,
     }
     with exit_on_error(debug, quiet):
-        settings = collect_settings(flag_values, set_)
+        settings = collect_settings(flag_values | {"columns": parse_columns(column) or None}, set_)
         resolved = raft.resolve_config(config, settings)
         folder = raft.run_job(resolved, quiet=quiet, forecast_s=60 * minutes)
         log.info("to go on from here: %s", read_launch().format_raft("--output", folder.path))

@@ -6,7 +6,8 @@ from typing import Annotated, Any
 
 import typer
 
-from haloforge.commands.options import Base, Debug, DryRun, Quiet, Set, collect_settings
+from haloforge.commands.columns import Columns, parse_columns
+from haloforge.commands.options import Base, Debug, DryRun, Quiet, Set, collect_settings, collect_sources
 from haloforge.config import SftConfig
 from haloforge.config.deadline import parse_deadline
 from haloforge.progress.terminal import exit_on_error
@@ -27,7 +28,14 @@ group = typer.Typer(no_args_is_help=True)
 @group.command()
 def train(
     config: Annotated[str | None, typer.Option(help="YAML config file; flags override it")] = None,
-    data: Annotated[str | None, typer.Option(help="rows to train on: file, folder, pattern or hub id")] = None,
+    data: Annotated[
+        list[str] | None, typer.Option(help="rows to train on: file, folder, pattern or hub id; repeatable")
+    ] = None,
+    validation_data: Annotated[
+        list[str] | None,
+        typer.Option(help="rows to validate with, likewise (a split `validation`, or a share of --data)"),
+    ] = None,
+    column: Columns = None,
     model: Annotated[str | None, typer.Option(help="model or adapter folder to start from")] = None,
     base: Base = None,
     output: Annotated[str | None, typer.Option(help=f"output folder ({DEFAULTS.output_dir})")] = None,
@@ -45,7 +53,8 @@ def train(
 ) -> None:
     """Fine-tune a model on prompts with answers."""
     flag_values: dict[str, Any] = {
-        "data.train_file": data,
+        "data.train_file": collect_sources(data),
+        "data.validation_file": collect_sources(validation_data),
         "model.name": model,
         "model.base": base,
         "output_dir": output,
@@ -55,7 +64,7 @@ def train(
     with exit_on_error(debug, quiet):
         from haloforge.jobs import sft
 
-        settings = collect_settings(flag_values, set_)
+        settings = collect_settings(flag_values | {"data.columns": parse_columns(column) or None}, set_)
         checkpoint = sft.find_checkpoint(resume, fresh) if resume else None
         if checkpoint is not None:
             settings.setdefault("output_dir", str(checkpoint.parent))

@@ -36,6 +36,17 @@ Temperature = Annotated[float, Field(gt=0, le=5)]
 Positive = Annotated[int, Field(ge=1)]
 Count = Annotated[int, Field(ge=0)]
 Seed = Annotated[int, Field(ge=0, lt=2**31)]
+Sources = str | Annotated[list[str], Field(min_length=1)]
+"""One file, folder, pattern or hub id, or several."""
+
+
+def list_sources(sources: Sources | None) -> list[str]:
+    return [sources] if isinstance(sources, str) else sources or []
+
+
+def format_sources(sources: Sources | None) -> str:
+    """Return the names for a message."""
+    return " and ".join(list_sources(sources))
 
 
 TODAY = datetime.date.fromtimestamp(time.time())

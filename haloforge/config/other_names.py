@@ -39,15 +39,26 @@ IGNORED_KEYS = {
     "use_topk_attention": None,
 }
 """Settings that haloforge decides itself, and their only possible value; None: any."""
-USER_KEY_PREFIXES = ("verifier.args.", "hardware.env.", "evaluation.prompts.", "model.chat_template_kwargs.")
+USER_KEY_PREFIXES = (
+    "verifier.args.",
+    "hardware.env.",
+    "evaluation.prompts.",
+    "model.chat_template_kwargs.",
+    "columns.",
+    "data.columns.",
+)
 """Blocks whose keys the user chooses."""
-OTHER_KEYS = {
-    # halo-forge
+SFT_KEYS = {
     "training.output_dir": "output_dir",
     "training.num_train_epochs": "training.epochs",
     "training.per_device_train_batch_size": "training.batch_size",
     "training.bf16": "hardware.bf16",
     "training.gradient_checkpointing": "hardware.gradient_checkpointing",
+}
+"""Keys of halo-forge's configs for SFT."""
+OTHER_KEYS = {
+    # halo-forge
+    **SFT_KEYS,
     "hardware.attn_implementation": "model.attn_implementation",
     "verifier.class": "verifier.type",
     "bf16": "hardware.bf16",

@@ -24,6 +24,7 @@ from haloforge.config.blocks import (
     Share,
     ShareAboveZero,
     ShareBelowOne,
+    Sources,
     Temperature,
 )
 from haloforge.core.records import (
@@ -419,8 +420,11 @@ class RaftConfig(RootBlock):
     """The base model; a plain string means `model.name`."""
     sft_checkpoint: str | None = None
     """The starting model, or an initial adapter whose config names its base model; a folder or a hub id."""
-    prompts: str | None = None
-    """JSONL with a prompt per line, or `builtin:practice/prompts.jsonl`."""
+    prompts: Sources | None = None
+    """The tasks: a file, folder, pattern or hub id, or a list of them; or `builtin:practice/prompts.jsonl`."""
+    columns: dict[str, str] = Field(default_factory=dict)
+    """Says in which column of the tasks a field is: {prompt: input, answer: target}. A field that is mapped to "" is
+    not read."""
     output_dir: str = "models/raft"
     """The run folder: relative to the working directory, in a submitted job to HALOFORGE_HOME."""
     seed: Seed = 0

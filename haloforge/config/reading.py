@@ -213,7 +213,7 @@ def flatten(data: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
     return leaves
 
 
-MAPPING_KEYS = ("verifier.args", "hardware.env", "evaluation.prompts")
+MAPPING_KEYS = ("verifier.args", "hardware.env", "evaluation.prompts", "columns", "data.columns")
 """Values that are mappings themselves and are replaced as a whole."""
 
 

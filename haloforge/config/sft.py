@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from pydantic import model_validator
+from pydantic import Field, model_validator
 
 from haloforge.config.blocks import (
     Block,
@@ -16,18 +16,25 @@ from haloforge.config.blocks import (
     RootBlock,
     Seed,
     ShareBelowOne,
+    Sources,
 )
 from haloforge.core.records import ProjectForm
 from haloforge.core.sealing import seal_secrets
 
 
 class DataBlock(Block):
-    train_file: str | None = None
-    """File with a conversation, a question with its answer, or a text per row."""
+    train_file: Sources | None = None
+    """File with a conversation, a question with its answer, or a text per row; or a list of such files."""
+    validation_file: Sources | None = None
+    """Rows to measure eval_loss on, in the same forms. Unset: the split `validation` of `train_file`, if it has one and
+    `validation_split` is unset too."""
+    columns: dict[str, str] = Field(default_factory=dict)
+    """Says in which column a field is: {prompt: input, completion: target}. A field that is mapped to "" is
+    not read."""
     train_on: Literal["all", "last"] = "all"
     """Assistant turns that the loss covers: all, or only the last one."""
     validation_split: ShareBelowOne = 0.05
-    """Share of the prompts held out to measure eval_loss."""
+    """Share of the prompts held out to measure eval_loss, if there is no `validation_file`."""
     max_seq_length: Positive | None = None
     """Maximum row length in tokens; longer rows are dropped and counted, never truncated. Unset: the model's context
     length."""
@@ -110,6 +117,7 @@ SFT_CHANGEABLE_KEYS = (
     ("model", "name"),
     ("model", "base"),
     ("data", "train_file"),
+    ("data", "validation_file"),
     ("replay", "file"),
     ("hardware", "env"),
     ("training", "save_steps"),

@@ -16,6 +16,7 @@ import yaml
 
 from haloforge import config as schema
 from haloforge.config import RaftConfig, ResolvedConfig, SftConfig
+from haloforge.config.blocks import list_sources
 from haloforge.config.deadline import Deadline
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
@@ -81,12 +82,18 @@ def warn_of_newer_rows(
         config: the settings with the run's commit.
     """
     key = "prompts" if isinstance(config, RaftConfig) else "data.train_file"
-    pinned = schema.flatten(config.model_dump(mode="json"))[key]
-    name = unpin_if_outdated(pinned) if _can_go_on(resolved, folder) else pinned
-    if name != pinned:
-        onward = replace(resolved, config=resolved.config.with_values({key: name}))
-        way_on = _describe_way_on(onward, folder, deadline)
-        log.warning("%s has changed on the hub, and this run keeps the rows that it began with.\n%s", name, way_on)
+    pinned = list_sources(schema.flatten(config.model_dump(mode="json"))[key])
+    if not _can_go_on(resolved, folder):
+        return
+
+    names = [unpin_if_outdated(name) for name in pinned]
+    if changed := [name for name in names if name not in pinned]:
+        onward = replace(resolved, config=resolved.config.with_values({key: names}))
+        log.warning(
+            "%s has changed on the hub, and this run keeps the rows that it began with.\n%s",
+            " and ".join(changed),
+            _describe_way_on(onward, folder, deadline),
+        )
 
 
 def _can_go_on(resolved: ResolvedConfig[Any], folder: RunFolder | SftFolder) -> bool:
@@ -128,7 +135,8 @@ def _format_settings(resolved: ResolvedConfig[Any], folder: RunFolder | SftFolde
 
     keys = (values.keys() & list_set_keys(resolved, folder)) - in_file - set(REPLACED_KEYS)
     for key in keys & FLAGS.keys():
-        yield from (FLAGS[key], values[key])
+        for name in list_sources(values[key]):
+            yield from (FLAGS[key], name)
     for key in sorted(keys - FLAGS.keys()):
         yield from ("--set", _format_setting(key, values[key]))
 

@@ -81,6 +81,7 @@ def run_job(
     with limit_start(deadline, CHECKING):
         config, prepared, folder = _check_inputs(resolved, fresh, checkpoint, deadline)
         warn_of_idle_settings(config, (deadline is None, "training.deadline_decay", "without --hours"))
+        prepared.fields.log_unread()
         prepared.start.fetch_weights()
 
     with folder.hold(fresh), stop_on_disk_error(folder.path), log_to_file(folder.path / LOG_FILE):
@@ -124,7 +125,12 @@ def _check_inputs(
         config,
         *list_training_rules(config),
         (config.training.quantize, "lora.dropout", "with training.quantize"),
-        (not config.data.validation_split, "early_stopping training.eval_steps", "with data.validation_split: 0"),
+        (
+            not (config.data.validation_split or config.data.validation_file),
+            "early_stopping training.eval_steps",
+            "with data.validation_split: 0",
+        ),
+        (config.data.validation_file, "data.validation_split", "beside data.validation_file"),
         (all(len(row.turns) == 2 for row in prepared.rows), "data.train_on", "on rows that have one answer each"),
     )
     require_sft_memory(config, prepared.start.base_dir, prepared.longest_row)
@@ -222,7 +228,7 @@ async def _train_on_ray(
         mark_as_cut_short(folder.final_model, report.update.optimizer_steps)
     folder.finish(report)
 
-    if config.data.validation_split and not report.eval_rows:
+    if config.data.validation_split and not config.data.validation_file and not report.eval_rows:
         log.warning(
             "data.validation_split %g of %s is less than one prompt: there is no eval_loss and no early stopping, and "
             "the last weights are the final model",
@@ -292,6 +298,7 @@ def dry_run(
     show(
         "dry run: nothing was started, and everything but the cluster was checked",
         f"model: {start.base_name}" + (f", with adapter {start.adapter_dir}" if start.adapter_dir else ""),
+        *prepared.fields.lines(),
         f"rows: {len(train_rows)} to train on, {len(eval_rows)} held out (rows that are too long are still counted)",
         f"optimizer steps: {steps}, method {config.method}",
         f"output folder: {folder.path}{state}",

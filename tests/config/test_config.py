@@ -184,7 +184,7 @@ def test_custom_beside_a_class_means_the_class_in_whichever_layers_they_stand():
         chosen({}, custom)
     with pytest.raises(BadInput, match="verifier"):
         chosen({"verifier": None}, {"verifier": ["custom"]})
-    with pytest.raises(BadInput, match="both type and class"):
+    with pytest.raises(BadInput, match="is set twice"):
         chosen(mine | {"verifier.type": "gcc"})
     stages = [{"type": "custom", "class": "mine.py:Mine"}, {"type": "gcc"}]
     assert chosen({"verifier.stages": stages}).stages == [{"class": "mine.py:Mine"}, {"type": "gcc"}]

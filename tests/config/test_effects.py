@@ -472,6 +472,7 @@ ELSEWHERE = {
     ),
     "episodes.max_calls": "generators/test_token_episodes.py",
     "output_dir": "jobs/test_sft.py",
+    **dict.fromkeys(("columns", "data.columns", "data.validation_file"), "jobs/test_named_sources.py"),
     "model.base": "model/test_checkpoint.py",
     "cluster.address": "actors/test_cluster.py",
     "cluster.dashboard_port": "actors/test_cluster.py",

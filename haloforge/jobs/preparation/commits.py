@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import zip_longest
 from typing import Any, TypeVar
 
 from haloforge import config as schema
@@ -19,6 +20,7 @@ SOURCE_KEYS = (
     "raft.teacher_answers",
     "replay.file",
     "data.train_file",
+    "data.validation_file",
 )
 """The settings of RAFT and SFT that name tasks or rows."""
 
@@ -33,11 +35,14 @@ def pin_data_sets(config: _Config, is_resumed: bool) -> _Config:
     return config.with_values({key: value for key, value in pinned.items() if value != values[key]})
 
 
-def _pin(value: str | dict[str, str], stored: Any) -> str | dict[str, str]:
-    """Pin a name, or the names of several evaluation sets."""
+def _pin(value: str | list[str] | dict[str, str], stored: Any) -> Any:
+    """Pin a name, a list of names, or the names of several evaluation sets."""
     if value == stored:  # a path that is gone may look like the name of a data set
         return value
     if isinstance(value, str):
         return pin_commit(value, stored if isinstance(stored, str) else None)
+    if isinstance(value, list):
+        stored_names = stored if isinstance(stored, list) else []
+        return [_pin(name, stored_name) for name, stored_name in zip_longest(value, stored_names[: len(value)])]
     stored_sets = stored if isinstance(stored, dict) else {}
     return {set_name: pin_commit(name, stored_sets.get(set_name)) for set_name, name in value.items()}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import random
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import cycle, islice
 
 from haloforge.config import RaftConfig, SftConfig
@@ -23,9 +23,9 @@ MAX_REPEATS = 4
 """In an epoch of SFT, no answer is replayed more often than this."""
 
 
-def mix_in_replay(rows: Sequence[SftRow], config: SftConfig) -> list[SftRow]:
+def mix_in_replay(rows: Sequence[SftRow], config: SftConfig, hidden: Collection[str] = ()) -> list[SftRow]:
     """Return the rows with the config's share of replayed ones. Raises BadInput if their file is unusable."""
-    replay_rows = _read_rows(config)
+    replay_rows = _read_rows(config, hidden)
     random.Random(config.seed).shuffle(replay_rows)
     count = min(round(config.replay.ratio * len(rows)), MAX_REPEATS * len(replay_rows))
     if replay_rows:
@@ -33,9 +33,9 @@ def mix_in_replay(rows: Sequence[SftRow], config: SftConfig) -> list[SftRow]:
     return [*rows, *islice(cycle(replay_rows), count)]
 
 
-def read_replay_rows(config: RaftConfig, held_out: Sequence[Task] = ()) -> list[SftRow]:
+def read_replay_rows(config: RaftConfig, held_out: Sequence[Task] = (), hidden: Collection[str] = ()) -> list[SftRow]:
     """Return the rows to replay that answer no held-out task. Raises BadInput if their file is unusable."""
-    rows = _read_rows(config)
+    rows = _read_rows(config, hidden)
     return drop_leaked_rows(rows, held_out) if rows and not config.train_on_evaluation_data else rows
 
 
@@ -57,8 +57,8 @@ def make_replay_examples(
     return examples
 
 
-def _read_rows(config: RaftConfig | SftConfig) -> list[SftRow]:
+def _read_rows(config: RaftConfig | SftConfig, hidden: Collection[str]) -> list[SftRow]:
     if not (config.replay.share and config.replay.file):
         return []
     file = find_source(config.replay.file, "replay.file")
-    return read_sft_rows(file, evaluation_data=config.train_on_evaluation_data)
+    return read_sft_rows(file, evaluation_data=config.train_on_evaluation_data, hidden=hidden)

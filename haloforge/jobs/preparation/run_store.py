@@ -10,6 +10,7 @@ from typing import Any
 from pydantic import TypeAdapter, ValidationError
 
 from haloforge.config import RaftConfig
+from haloforge.config.blocks import list_sources
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
@@ -40,7 +41,7 @@ class RunInputs:
 def digest_sources(config: RaftConfig) -> dict[str, Source]:
     """Hash all sources that the config names, by their settings."""
     names = {
-        "prompts": config.prompts,
+        **{f"prompts.{number}": name for number, name in enumerate(list_sources(config.prompts))},
         **{f"evaluation.prompts.{name}": file for name, file in name_held_out_files(config).items()},
         "generation.few_shot": config.generation.few_shot,
         "replay.file": config.replay.file,
@@ -93,7 +94,10 @@ def _read_tasks(rows: Sequence[Row]) -> dict[str, Task]:
 
 def _describe_reading(config: RaftConfig) -> dict[str, Any]:
     """Return what decides how rows are read, and is not in the run's identity."""
-    return {"keep_unread": choose_unread(config.verifier.type, build_verifier_arguments(config))}
+    return {
+        "keep_unread": choose_unread(config.verifier.type, build_verifier_arguments(config)),
+        "columns": config.columns,
+    }
 
 
 def _list_files(task: Task) -> Iterator[str]:

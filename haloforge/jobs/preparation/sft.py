@@ -19,9 +19,16 @@ from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.jobs.preparation.commits import pin_data_sets
 from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.replay import mix_in_replay
-from haloforge.jobs.preparation.sft_rows import JobRows, identify_rows, import_rows, read_stored_rows
-from haloforge.jobs.preparation.sft_split import RowSplit, draw_plain_split, draw_row_split
+from haloforge.jobs.preparation.sft_rows import (
+    JobRows,
+    identify_rows,
+    import_rows,
+    read_stored_rows,
+    use_validation_splits,
+)
+from haloforge.jobs.preparation.sft_split import RowSplit, draw_named_split, draw_plain_split, draw_row_split
 from haloforge.jobs.preparation.start import require_method, warn_of_limits
+from haloforge.judge.importers.field_use import FieldReport
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_context_length
@@ -56,6 +63,8 @@ class PreparedSft:
     """That of the starting model."""
     longest_row: int = 0
     """The tokens of the longest row that is trained on, for the memory estimate."""
+    fields: FieldReport = field(default_factory=FieldReport)
+    """What became of the fields of the rows. It is empty if they were stored."""
 
     @property
     def rows(self) -> Sequence[SftRow]:
@@ -104,8 +113,13 @@ def prepare_sft(config: SftConfig, folder: SftFolder | None = None) -> PreparedS
     run = folder.statistics["run"] if folder else {}
     is_resumed = "identity" in run
     config = pin_data_sets(config, is_resumed)
+    if not is_resumed:
+        config = use_validation_splits(config)
+
+    fields = FieldReport()
+    hidden = run.get("hidden_fields", ())
     data = read_stored_rows(config, folder) if folder else None
-    rows = data.rows if data else import_rows(config, run)
+    rows, validation_rows = (data.rows, []) if data else import_rows(config, hidden, fields)
 
     start = find_sft_start(config.model.name or DEFAULT_MODEL, config.model.base)
     require_method(config, start)
@@ -116,8 +130,8 @@ def prepare_sft(config: SftConfig, folder: SftFolder | None = None) -> PreparedS
         config = inherit_prompt_format(config, start)
     config = decide_form(config, start, any(row.form.prefill for row in rows))
     if data is None:
-        rows = [row.convert(config.generation.project_form) for row in mix_in_replay(rows, config)]
-        data = identify_rows(rows, config, run)
+        rows = [*mix_in_replay(rows, config, hidden), *validation_rows]
+        data = identify_rows([row.convert(config.generation.project_form) for row in rows], config, run)
     rows = data.rows
 
     tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
@@ -125,11 +139,15 @@ def prepare_sft(config: SftConfig, folder: SftFolder | None = None) -> PreparedS
     first_prompt = render_first_question(tokenizer, rows, config)
 
     history = read_history(start, paths.resolve_output(config.output_dir) if is_resumed else None)
-    if history and not is_resumed:
+    if validation_rows and not is_resumed:
+        split = draw_named_split(config, rows, len(validation_rows), history)
+    elif history and not is_resumed:
         split = draw_row_split(config, rows, history)
     else:
         split = run.get("split") or draw_plain_split(config, rows)
-    prepared = PreparedSft(config, start.with_permanent_folders(), data, split, first_prompt, history, longest_row)
+    prepared = PreparedSft(
+        config, start.with_permanent_folders(), data, split, first_prompt, history, longest_row, fields
+    )
     if is_resumed:
         return prepared
 

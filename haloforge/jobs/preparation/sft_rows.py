@@ -5,17 +5,19 @@ from __future__ import annotations
 import hashlib
 import json
 import logging
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from pydantic import TypeAdapter
 
 from haloforge.config import SftConfig
+from haloforge.config.blocks import Sources, format_sources, list_sources
 from haloforge.core.errors import BadInput
 from haloforge.core.files import format_json_line
 from haloforge.judge.importers.conversations import read_sft_rows
-from haloforge.judge.importers.sources.sources import digest_source, find_source
+from haloforge.judge.importers.field_use import FieldReport
+from haloforge.judge.importers.sources.sources import digest_source, find_source, find_validation_split
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.migrations.sft import recognise_rows
 from haloforge.run.folders.sft import SftFolder
@@ -27,7 +29,7 @@ _ROW = TypeAdapter(SftRow)
 
 @dataclass(frozen=True)
 class JobRows:
-    """The rows of one SFT, with the replayed ones, in the form in which they are trained on."""
+    """The rows of one SFT, as the model gets them: its own, the replayed ones, and those of `validation_file`."""
 
     rows: Sequence[SftRow]
     source: str
@@ -39,10 +41,33 @@ class JobRows:
         return map(format_json_line, dump_rows(self.rows))
 
 
-def import_rows(config: SftConfig, run: dict[str, Any]) -> list[SftRow]:
-    """Read the user's training data. `run` is that of the folder's statistics, and empty for a new training."""
-    file = find_source(str(config.data.train_file), "training data")
-    return read_sft_rows(file, config.data.train_on, config.train_on_evaluation_data)
+def use_validation_splits(config: SftConfig) -> SftConfig:
+    """Name the training data's own splits `validation` in the settings, unless these say what to validate with."""
+    if config.data.model_fields_set & {"validation_file", "validation_split"}:
+        return config
+
+    names = [split for name in list_sources(config.data.train_file) for split in find_validation_split(name)]
+    if not names:
+        return config
+    log.info("validating with the split validation: %s", format_sources(names))
+    return config.with_values({"data.validation_file": names})
+
+
+def import_rows(config: SftConfig, hidden: Collection[str], report: FieldReport) -> tuple[list[SftRow], list[SftRow]]:
+    """Read the user's rows to train on, and those to validate with. The arguments are those of `read_sft_rows`."""
+    data = config.data
+
+    def read(sources: Sources | None, what: str, evaluation_data: bool) -> list[SftRow]:
+        rows = []
+        for name in list_sources(sources):
+            file = find_source(name, what)
+            rows += read_sft_rows(
+                file, data.train_on, evaluation_data, columns=data.columns, hidden=hidden, report=report
+            )
+        return rows
+
+    training = read(data.train_file, "training data", config.train_on_evaluation_data)
+    return training, read(data.validation_file, "validation data", evaluation_data=True)
 
 
 def read_stored_rows(config: SftConfig, folder: SftFolder) -> JobRows | None:
@@ -88,14 +113,16 @@ def parse_rows(stored: Iterable[dict[str, Any]]) -> list[SftRow]:
     return [_ROW.validate_python(row) for row in stored]
 
 
-def _list_sources(config: SftConfig) -> dict[str, str]:
-    """Return the names of all that the rows come from, by what messages call them."""
-    sources = {"training data": str(config.data.train_file)}
-    if config.replay.share and config.replay.file:
-        sources["replay.file"] = config.replay.file
-    return sources
+def _list_sources(config: SftConfig) -> list[tuple[str, str]]:
+    """Return the names of all that the rows come from, each with what messages call it."""
+    sources = {
+        "training data": config.data.train_file,
+        "replay.file": config.replay.file if config.replay.share else None,
+        "validation data": config.data.validation_file,
+    }
+    return [(what, name) for what, names in sources.items() for name in list_sources(names)]
 
 
 def _digest_sources(config: SftConfig) -> str:
     """Raises BadInput if one is not found."""
-    return " ".join(digest_source(find_source(name, what)) for what, name in _list_sources(config).items())
+    return " ".join(digest_source(find_source(name, what)) for what, name in _list_sources(config))

@@ -8,6 +8,7 @@ from math import floor
 from typing import TypedDict
 
 from haloforge.config import SftConfig
+from haloforge.config.blocks import format_sources
 from haloforge.core.errors import BadInput
 from haloforge.data.history import TaskHistory, convert_row
 from haloforge.data.lineage import inherit_roles
@@ -23,7 +24,7 @@ class RowSplit(TypedDict):
 
     validation: list[int]
     unused: list[int]
-    """Test tasks of an earlier run. They would lose that role if they selected a checkpoint."""
+    """Test tasks of an earlier run, which must select no checkpoint, and validation rows that the model knows."""
 
 
 def draw_plain_split(config: SftConfig, rows: Sequence[SftRow]) -> RowSplit:
@@ -31,6 +32,30 @@ def draw_plain_split(config: SftConfig, rows: Sequence[SftRow]) -> RowSplit:
     _, validation = split_rows(rows, config.data.validation_split, config.seed)
     held_out = {row.family for row in validation}
     return {"validation": [position for position, row in enumerate(rows) if row.family in held_out], "unused": []}
+
+
+def draw_named_split(config: SftConfig, rows: Sequence[SftRow], count: int, history: TaskHistory) -> RowSplit:
+    """Validate with the last `count` rows, which the user has named, as far as their questions are not trained on."""
+    first = len(rows) - count
+    split = draw_row_split(config.with_values({"data.validation_split": 0}), rows[:first], history)
+
+    named = rows[first:]
+    unused = set(split["unused"])
+    trained = {row.family for position, row in enumerate(rows[:first]) if position not in unused}
+    roles = inherit_roles(history, [convert_row(row) for row in named], [row.family for row in named])
+    for position, (row, role) in enumerate(zip(named, roles, strict=True), first):
+        is_unseen = row.family not in trained and role in (None, "validation")
+        (split["validation"] if is_unseen else split["unused"]).append(position)
+
+    reason = "their questions are trained on, or the starting model's runs have used them"
+    if not split["validation"]:
+        raise BadInput(
+            f"no row of {format_sources(config.data.validation_file)} can validate, because {reason}; name others with "
+            "--validation-data, or set data.validation_split"
+        )
+    if left_out := count - len(split["validation"]):
+        log.warning("%d of %d validation rows are left out, because %s", left_out, count, reason)
+    return split
 
 
 def draw_row_split(config: SftConfig, rows: Sequence[SftRow], history: TaskHistory) -> RowSplit:

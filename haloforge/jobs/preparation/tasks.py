@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from haloforge.config import RaftConfig
+from haloforge.config.blocks import Sources, format_sources, list_sources
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
@@ -27,7 +28,7 @@ from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.importers.field_use import FieldReport
 from haloforge.judge.importers.sources.sources import find_source
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, read_prompts, refuse_evaluation_data
+from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, Untested, read_prompts, refuse_evaluation_data
 from haloforge.judge.verifiers.registry import choose_unread
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Split
@@ -45,7 +46,7 @@ def digest_schemas(tool_uses: Iterable[ToolUse]) -> dict[str, str]:
 
 
 def read_tasks(
-    name: str,
+    name: Sources,
     what: str = "prompts",
     untested: bool = False,
     demo: DemoFolder | None = None,
@@ -54,28 +55,26 @@ def read_tasks(
     limit: int | None = None,
     hidden: Collection[str] = (),
     report: FieldReport | None = None,
+    columns: Mapping[str, str] | None = None,
 ) -> dict[str, Task]:
-    """Read the tasks of a source or a `builtin:` name, by id. Raises BadInput if it is missing or unreadable.
+    """Read the tasks of sources or `builtin:` names, by id. Raises BadInput if one is missing or unreadable.
 
     Args:
         what: what messages call these tasks.
         untested: accept tasks without tests among others.
         demo: the folder with the demo's tasks. None: they are written if `name` refers to them.
-        keep_unread, hidden, report: see `read_prompts`.
+        keep_unread, hidden, report, columns: see `read_prompts`.
         limit: see `find_source`.
     """
-    file = find_task_file(name, what, demo, limit)
-    return {
-        task.id: task
-        for task in read_prompts(
-            file, "allow" if untested else "refuse", keep_unread, bad, hidden=hidden, report=report
-        )
-    }
+    files = [find_task_file(source, what, demo, limit) for source in list_sources(name)]
+    if_untested: Untested = "allow" if untested else "refuse"
+    tasks = read_prompts(files, if_untested, keep_unread, bad, columns=columns, hidden=hidden, report=report)
+    return {task.id: task for task in tasks}
 
 
 def read_tasks_for(
     config: RaftConfig,
-    name: str,
+    name: Sources,
     what: str = "prompts",
     demo: DemoFolder | None = None,
     bad: BadRows | None = None,
@@ -85,7 +84,9 @@ def read_tasks_for(
 ) -> dict[str, Task]:
     """Read tasks as the config's verifier needs them. The other arguments are those of `read_tasks`."""
     keep_unread = choose_unread(config.verifier.type, build_verifier_arguments(config))
-    return read_tasks(name, what, config.verifier.untested, demo, keep_unread, bad, limit, hidden, report)
+    return read_tasks(
+        name, what, config.verifier.untested, demo, keep_unread, bad, limit, hidden, report, config.columns
+    )
 
 
 def find_task_file(name: str, what: str, demo: DemoFolder | None = None, limit: int | None = None) -> Path:
@@ -107,7 +108,7 @@ class Tasks(NamedTuple):
 
 def find_demo(config: RaftConfig, stored_identity: Mapping[str, Any]) -> DemoFolder | None:
     """Return the demo's data, if the config names it. `stored_identity` is empty unless a run is resumed."""
-    names = [config.start_point, config.prompts, *name_held_out_files(config).values()]
+    names = [config.start_point, *list_sources(config.prompts), *name_held_out_files(config).values()]
     return find_builtin_demo(names, stored_identity.get("start_digest"))
 
 
@@ -127,7 +128,7 @@ def read_all_tasks(
     demo = find_demo(config, stored_identity)
     bad = bad or make_bad_rows(config)
 
-    def read(name: str, what: str) -> dict[str, Task]:
+    def read(name: Sources, what: str) -> dict[str, Task]:
         tasks = read_tasks_for(config, name, what, demo, bad, hidden=hidden, report=report)
         return {id_: task.with_schemas(()) for id_, task in tasks.items()} if "tools" in hidden else tasks
 
@@ -207,7 +208,7 @@ def choose_tasks(
 
     if not config.train_on_evaluation_data:
         marked = sum(bool(task.metadata.get(EVALUATION_KEY)) for task in tasks.values())
-        refuse_evaluation_data(marked, len(tasks), config.prompts, "train_on_evaluation_data")
+        refuse_evaluation_data(marked, len(tasks), format_sources(config.prompts), "train_on_evaluation_data")
     if not tasks:
         raise BadInput("every prompt is held out, so none is left to train on; add prompts")
     refuse_leaked_answers(tasks.values(), [task for members in held_out.values() for task in members.values()])

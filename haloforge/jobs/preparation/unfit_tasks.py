@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from haloforge.config import RaftConfig
+from haloforge.config.blocks import format_sources
 from haloforge.core.records import Task
 from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks, find_distant_relatives
 from haloforge.judge.verifiers.base import format_reasons
@@ -39,7 +40,7 @@ def drop_unfit_tasks(
     initial_ids = earlier.ids if earlier else set()
     fit = drop_unusable_queries(tasks, held_out, config, initial_ids)
     if checks_leaks:
-        fit = drop_benchmark_tasks(drop_leaks(fit, held_out), str(config.prompts))
+        fit = drop_benchmark_tasks(drop_leaks(fit, held_out), format_sources(config.prompts))
     if not earlier:
         return fit
 
@@ -75,7 +76,7 @@ def drop_unusable_queries(
         dropped = find_unusable([task for id_, task in tasks.items() if id_ not in initial_ids], **settings)
         return {id_: task for id_, task in tasks.items() if id_ not in dropped}
 
-    usable = drop_unusable([*tasks.values()], config.prompts, **settings)
+    usable = drop_unusable([*tasks.values()], format_sources(config.prompts), **settings)
     for name, group in held_out.items():
         if unusable := find_unusable([*group.values()], **settings):
             log.warning(

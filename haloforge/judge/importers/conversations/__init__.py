@@ -8,35 +8,36 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
+from haloforge.judge.importers.columns import Columns, check_columns, refuse_missing_columns
 from haloforge.judge.importers.conversations.formats import (
     EXPECTED_FORMS,
-    QUESTION_FIELDS_BY_ANSWER,
+    apply_columns,
     find_pair,
 )
 from haloforge.judge.importers.conversations.quality import list_quality_labels
 from haloforge.judge.importers.conversations.rows import (
     NO_QUESTION,
     TrainOn,
+    add_sql_schema,
     is_task,
     list_thought_fields,
     parse_sft_row,
 )
+from haloforge.judge.importers.field_use import FieldRecord, FieldReport
 from haloforge.judge.importers.guesses.fields import read_first_field
 from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
 )
-from haloforge.judge.importers.guesses.sql import is_sql_row
 from haloforge.judge.importers.shapes import find_set_format, report_sets
 from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.importers.sources.sources import fetch_if_on_hub, find_base_folder, read_source_rows
 from haloforge.judge.tasks.prompts import (
     EVALUATION_KEY,
-    format_prompt_row,
-    parse_task,
     refuse_evaluation_data,
 )
 from haloforge.judge.tasks.sft_rows import SftRow
@@ -63,6 +64,8 @@ class _Findings:
     unclear_labels: dict[str, str] = field(default_factory=dict)
     """For each quality column with a value that is not understood, where in the file that first occurs."""
     thought_fields: set[str] = field(default_factory=set)
+    columns: Row = field(default_factory=dict)
+    """Has the name of each column that some row has."""
 
     def report(self, path: Path) -> None:
         report_sets(path, self.sets)
@@ -81,27 +84,44 @@ class _Findings:
             _log.warning("%s: %s is not trained on (in %d of the rows)", path, reason, count)
 
 
-def read_sft_rows(path: str | Path, train_on: TrainOn = "all", evaluation_data: bool = True) -> list[SftRow]:
+def read_sft_rows(
+    path: str | Path,
+    train_on: TrainOn = "all",
+    evaluation_data: bool = True,
+    *,
+    columns: Columns | None = None,
+    hidden: Collection[str] = (),
+    report: FieldReport | None = None,
+) -> list[SftRow]:
     """Read a file, or any other source of rows, into one SftRow for each answer to train on.
 
     Args:
         train_on: whether all answers of a conversation are trained on, or only the last.
         evaluation_data: whether to accept rows that are marked for evaluation only.
+        columns: says in which column a field is, such as {"prompt": "input", "completion": "target"}.
+        hidden: which of a row's `context`, a task's `system` and a database's `values` the prompts leave out.
+        report: gets what became of each field.
 
     Raises:
         BadInput: the file is unreadable or empty, or a row has none of the known formats.
     """
+    columns = columns or {}
+    check_columns(columns)
     path = fetch_if_on_hub(path)
     folder = find_base_folder(path)
     parsed: list[tuple[SftRow, bool]] = []
     findings = _Findings()
-    for place, row in read_source_rows(path, "training data"):
+    for place, written in read_source_rows(path, "training data"):
+        record = FieldRecord()
+        record.keep(EVALUATION_KEY)
+        row = apply_columns(written, columns, record)
+        findings.columns |= written
         findings.rows += 1
         if _is_marked_for_evaluation(row):
             findings.marked += 1
 
         try:
-            row = _add_sql_schema(row, folder)
+            row = add_sql_schema(row, folder, hidden, record)
             set_format = find_set_format(row)
             if set_format and not evaluation_data and set_format.is_measured(row):
                 findings.left_out[f"a task that {set_format.name} measures with"] += 1
@@ -112,13 +132,20 @@ def read_sft_rows(path: str | Path, train_on: TrainOn = "all", evaluation_data: 
             findings.sets[set_name] += 1
             has_only_input = _has_only_input(row)
             findings.has_instructions |= not _is_blank(row.get("instruction"))
-            parsed += ((answer, has_only_input) for answer in parse_sft_row(row, train_on, findings.left_out))
+            parsed += (
+                (answer, has_only_input) for answer in parse_sft_row(row, train_on, findings.left_out, hidden, record)
+            )
             for name, is_good in list_quality_labels(row):
                 if is_good is None:
                     findings.unclear_labels.setdefault(name, place)
             findings.thought_fields |= list_thought_fields(row)
         except BadInput as e:
             raise BadInput(f"{path}, {place}: {e}") from e
+        if report:
+            report.add(path, written, record)
+
+    if findings.rows:
+        refuse_missing_columns(columns, findings.columns, path)
 
     # Beside rows with an instruction, `input` is only an addition such as "in Python". Elsewhere it is the question.
     rows = [answer for answer, has_only_input in parsed if not (has_only_input and findings.has_instructions)]
@@ -152,14 +179,3 @@ def _is_blank(value: object) -> bool:
 def _is_marked_for_evaluation(row: Row) -> bool:
     metadata = row.get("metadata")
     return bool(row.get(EVALUATION_KEY) or (isinstance(metadata, dict) and metadata.get(EVALUATION_KEY)))
-
-
-def _add_sql_schema(row: Row, folder: Path) -> Row:
-    """Add the schema to a SQL task's prompt, as RAFT does. Any other row is returned unchanged."""
-    written_answer_fields = (*CONVERSATION_FIELDS, *QUESTION_FIELDS_BY_ANSWER.keys() - {"reference"})
-    if not is_sql_row(row) or read_first_field(row, written_answer_fields):
-        return row
-
-    row = format_prompt_row(parse_task(row, folder))
-    row.pop("query", None)
-    return row

@@ -7,6 +7,8 @@ from typing import Any, NamedTuple
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ToolCall, Turn
+from haloforge.judge.importers.columns import Columns, map_columns
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.fields import read_first_field, read_text_field
 from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
@@ -17,7 +19,10 @@ from haloforge.judge.importers.guesses.messages import (
 from haloforge.judge.importers.guesses.templates import remove_end_mark, unwrap_prompt
 from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 
-EXPECTED_FORMS = 'expected "messages", "prompt" and "completion", or "text" (docs/guides/fine-tuning.md has all forms)'
+EXPECTED_FORMS = (
+    'expected "messages", "prompt" and "completion", or "text" (docs/guides/fine-tuning.md has all forms), or name '
+    "your columns: --column prompt=NAME --column completion=NAME"
+)
 QUESTION_FIELDS_BY_ANSWER = {
     "completion": ("prompt", "instruction", "question"),
     "response": ("prompt", "instruction", "query", "question", "problem", "input"),
@@ -52,7 +57,22 @@ class Message(NamedTuple):
         return Turn(self.role, self.text, self.calls, self.tool_name, self.call_id)
 
 
-def parse_conversation(row: Row) -> tuple[list[str], tuple[Message, ...]]:
+def apply_columns(written: Row, columns: Columns, record: FieldRecord) -> Row:
+    """Return the row with its columns mapped, and without the fields that would be preferred to the mapped ones."""
+    row = map_columns(written, columns, record)
+    mapped = {name for name, column in columns.items() if column in written}
+
+    rivals: set[str] = set()
+    if "prompt" in mapped:
+        rivals |= {*CONVERSATION_FIELDS, *_QUESTION_FIELDS}
+    if mapped & QUESTION_FIELDS_BY_ANSWER.keys():
+        rivals |= {*CONVERSATION_FIELDS, *QUESTION_FIELDS_BY_ANSWER}
+    if "messages" in mapped:
+        rivals |= {*CONVERSATION_FIELDS}
+    return {name: value for name, value in row.items() if name in mapped or name not in rivals}
+
+
+def parse_conversation(row: Row, record: FieldRecord) -> tuple[list[str], tuple[Message, ...]]:
     """Return the fields that were used, and their messages. A plain text becomes one message."""
     system = next((name for name in SYSTEM_FIELDS if row.get(name)), None)
     preamble = (Message("system", read_text_field(row, system) or ""),) if system else ()
@@ -62,12 +82,19 @@ def parse_conversation(row: Row) -> tuple[list[str], tuple[Message, ...]]:
         messages = _parse_messages(_decode_conversation(row[name]), name)
         if messages[0].role != "system":
             messages = (*preamble, *messages)
+        record.note("messages", name)
         return [name], messages
 
     pair = find_pair(row)
     if pair:
         question, answer = pair
-        return _parse_pair(row, _choose_question(row, question, answer), answer, preamble)
+        used_fields, messages = _parse_pair(row, _choose_question(row, question, answer), answer, preamble)
+        record.note("completion", answer)
+        record.keep("history")
+        record.note("prompt", *used_fields)
+        if answer == "reference":
+            record.keep("language")
+        return used_fields, messages
 
     plain = read_text_field(row, "text")
     if plain:
@@ -77,6 +104,7 @@ def parse_conversation(row: Row) -> tuple[list[str], tuple[Message, ...]]:
                 f'the row has "{name}" and "text", but the text does not contain the {name}. If the text is the '
                 f'answer, call it "completion"; if it is all there is to learn, remove "{name}"'
             )
+        record.keep("text")
         return ["text"], (Message("user", plain),)
 
     raise BadInput(f"the row has {', '.join(map(shorten, row)) or 'nothing'}; {EXPECTED_FORMS}")

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
+from pathlib import Path
 from typing import Literal
 
 from haloforge.core.errors import BadInput
 from haloforge.core.gaps import GAP_KIND
-from haloforge.core.records import Form, ToolUse
+from haloforge.core.records import Form, Task, ToolUse
 from haloforge.judge.importers.conversations.formats import (
     QUESTION_FIELDS_BY_ANSWER,
     SYSTEM_FIELDS,
@@ -19,6 +20,7 @@ from haloforge.judge.importers.conversations.formats import (
     parse_conversation,
 )
 from haloforge.judge.importers.conversations.quality import list_quality_labels
+from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.fields import read_first_field
 from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
@@ -26,15 +28,19 @@ from haloforge.judge.importers.guesses.messages import (
     is_conversation,
     split_tool_turns,
 )
+from haloforge.judge.importers.guesses.questions import add_context, read_context
+from haloforge.judge.importers.guesses.sql import is_sql_row
 from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS, parse_schemas
 from haloforge.judge.importers.shapes import find_set_format
 from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.judge.importers.task_rows import ImportOptions
 from haloforge.judge.kinds.project.places import write_reference_answer
 from haloforge.judge.messages import add_thought, format_messages
 from haloforge.judge.tasks.prompts import (
     add_solution,
+    format_prompt_row,
+    import_task,
     name_function,
-    parse_task,
 )
 from haloforge.judge.tasks.sft_rows import SftRow
 
@@ -52,38 +58,74 @@ _CONTENT_FIELDS = (
 """Fields that hold parts of a conversation, so the user is warned of any that is not trained on."""
 
 
-def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | None = None) -> Iterator[SftRow]:
+_SHOWN_OF_A_TASK = ("prompt", "system", "tools", "language", "database", "show_tables", "show_values", "place")
+"""The fields of a task that shape its question."""
+
+
+def parse_sft_row(
+    row: Row,
+    train_on: TrainOn = "all",
+    left_out: Counter[str] | None = None,
+    hidden: Collection[str] = (),
+    record: FieldRecord | None = None,
+) -> Iterator[SftRow]:
     """Yield the answers of one row, and count in `left_out` what is not trained on.
+
+    Args:
+        hidden: see `read_sft_rows`.
+        record: gets what became of the row's fields.
 
     Raises:
         BadInput: the row has none of the known formats.
     """
     left_out = Counter() if left_out is None else left_out
-    for name, is_good in list_quality_labels(row):
+    record = record or FieldRecord()
+    labels = list(list_quality_labels(row))
+    record.note("filter", "weight", *(name for name, is_good in labels if is_good is not None))
+    for name, is_good in labels:
         if is_good is False:
             left_out[f'an answer that "{name}" marks as bad'] += 1
             return
 
-    has_known_field = any(name in row for name in _CONTENT_FIELDS)
     # The fields may be capitalised, such as Question and Response.
+    has_known_field = any(name in row for name in _CONTENT_FIELDS)
     if not has_known_field and any(key.lower() in QUESTION_FIELDS_BY_ANSWER for key in row):
-        row = {key.lower(): value for key, value in row.items()}
+        lowered = FieldRecord()
+        yield from parse_sft_row(
+            {key.lower(): value for key, value in row.items()}, train_on, left_out, hidden, lowered
+        )
+        for key in row:
+            if key.lower() in lowered.became:
+                record.note(lowered.became[key.lower()], key)
+        return
 
     if row.get("tests_kind") == "project" and row.get("reference"):
-        task = parse_task(row)
+        task = _import_task(row, Path(), hidden, record)
         yield SftRow(task.text, write_reference_answer(task), task.before, task.form, task.tool_use)
         return
     schemas = parse_schemas(row)
     if is_task(row):
-        row = _read_task(row)
+        row = _read_task(row, hidden, record)
 
-    used_fields, messages = parse_conversation(row)
+    used_fields, messages = parse_conversation(row, record)
+    context = "" if "context" in hidden or used_fields == ["text"] else read_context(row)
+    if context:
+        messages = _add_context(context, messages, to_first=used_fields[0] in CONVERSATION_FIELDS)
+        record.note("prompt", "context")
     messages = _add_thought_field(row, messages)
     schema_fields = SCHEMA_FIELDS if schemas and used_fields != ["text"] else ()
+    record.note("tools", *schema_fields)
+
     for name in _CONTENT_FIELDS:
         has_content = parse_structure(row.get(name)) if name in SCHEMA_FIELDS else row.get(name)
-        if has_content and name not in (*used_fields, *schema_fields) and not _repeats(row[name], messages):
+        if not has_content or name in (*used_fields, *schema_fields) or (name == "context" and context):
+            continue
+        if not _repeats(row[name], messages):
             left_out[f'"{name}"'] += 1
+        elif name in SYSTEM_FIELDS:
+            record.note("system", name)
+        elif name in THOUGHT_FIELDS:
+            record.note("completion", name)
 
     if row.get("weight") in (0, "0"):
         left_out["a row with weight 0"] += 1
@@ -91,7 +133,21 @@ def parse_sft_row(row: Row, train_on: TrainOn = "all", left_out: Counter[str] | 
         yield SftRow(prompt=None, completion=messages[0].text)
     else:
         for answer in _list_answers(messages, " and ".join(used_fields), train_on, left_out):
-            yield _add_prefill(answer.with_schemas(schemas) if schemas else answer, row)
+            yield _add_prefill(answer.with_schemas(schemas) if schemas else answer, row, record)
+
+
+def _add_context(context: str, messages: tuple[Message, ...], to_first: bool) -> tuple[Message, ...]:
+    """Add the text that the row is about to its last question, or to the first one, so that every answer follows it."""
+    questions = [number for number, message in enumerate(messages) if message.role == "user"]
+    if not questions:
+        return messages
+
+    number = questions[0 if to_first else -1]
+    question = messages[number]
+    is_shown = any(context in message.text for message in messages[:number])
+    if is_shown or NO_QUESTION.fullmatch(question.text):
+        return messages
+    return (*messages[:number], question._replace(text=add_context(question.text, context)), *messages[number + 1 :])
 
 
 def _add_thought_field(row: Row, messages: tuple[Message, ...]) -> tuple[Message, ...]:
@@ -104,11 +160,12 @@ def _add_thought_field(row: Row, messages: tuple[Message, ...]) -> tuple[Message
     return (*earlier, answer._replace(text=add_thought(answer.text, row[name])))
 
 
-def _add_prefill(answer: SftRow, row: Row) -> SftRow:
+def _add_prefill(answer: SftRow, row: Row, record: FieldRecord) -> SftRow:
     """Apply the row's `prefill` field, which `haloforge data answer` writes for a project's tasks."""
     prefill = row.get("prefill")
     if not isinstance(prefill, str) or not prefill or not answer.completion.startswith(prefill):
         return answer
+    record.keep("prefill")
     return replace(answer, form=Form(prefill=prefill, fills_gap=row.get("category") == GAP_KIND))
 
 
@@ -170,12 +227,38 @@ def is_task(row: Row) -> bool:
     return set_format.name == "LeetCodeDataset" or find_pair(row) is None
 
 
-def _read_task(row: Row) -> Row:
+def add_sql_schema(row: Row, folder: Path, hidden: Collection[str], record: FieldRecord) -> Row:
+    """Add the schema to a SQL task's prompt, as RAFT does. Any other row is returned unchanged."""
+    written_answer_fields = (*CONVERSATION_FIELDS, *QUESTION_FIELDS_BY_ANSWER.keys() - {"reference"})
+    if not is_sql_row(row) or read_first_field(row, written_answer_fields):
+        return row
+
+    row = format_prompt_row(_import_task(row, folder, hidden, record))
+    row.pop("query", None)
+    return row
+
+
+def _import_task(row: Row, folder: Path, hidden: Collection[str], record: FieldRecord) -> Task:
+    """Import the row as a task, and note the fields that SFT uses of one. Its tests are not among them."""
+    task, task_record = import_task(row, folder, ImportOptions(hidden=hidden))
+    for name, became in task_record.became.items():
+        if became in _SHOWN_OF_A_TASK:
+            record.note(became, name)
+        elif became in ("reference", "solution to learn from") and not read_first_field(
+            row, ("response", "completion")
+        ):
+            record.note("completion", name)
+    record.move("prompt")
+    return task
+
+
+def _read_task(row: Row, hidden: Collection[str], record: FieldRecord) -> Row:
     """Convert a task of a public dataset to a question with its reference answer."""
-    task = name_function(parse_task(row))
+    task = name_function(_import_task(row, Path(), hidden, record))
     prompt_fields = {"prompt": format_messages(task.conversation)}
     answer_field = read_first_field(row, ("response", "completion"))
     if answer_field:
+        record.note("completion", answer_field)
         return {**prompt_fields, "completion": row[answer_field]}
 
     task = add_solution(task)

@@ -45,7 +45,7 @@ def import_question(row: Row, hidden: Collection[str], record: FieldRecord) -> R
         last = before.pop()
 
     text = last.text
-    context = _read_context(row)
+    context = read_context(row)
     if context and text.strip() and "context" not in hidden:
         text = add_context(text, context)
         record.note("prompt", "context")
@@ -81,7 +81,7 @@ def _read_turns(row: Row) -> tuple[tuple[Turn, ...], tuple[Turn, ...]]:
     return turns, tool_turns
 
 
-def _read_context(row: Row) -> str:
+def read_context(row: Row) -> str:
     """Return the row's `context` if it is a text or a list of passages, else ""."""
     value = row.get("context")
     passages = value if isinstance(value, list) else [value]

@@ -25,6 +25,7 @@ from haloforge.judge.importers.sources.hub_names import SCHEME, HubName
 _log = logging.getLogger(__name__)
 
 DEFAULT_SPLIT = "train"
+VALIDATION_SPLIT = "validation"
 _MIN_VERSION = "5.2"
 _SAVED_SPLITS_FILE = "dataset_dict.json"
 _HIDDEN_CARD = ".huggingface.yaml"
@@ -80,6 +81,12 @@ def choose_shards(folder: Path, files: Sequence[Path], shards: Sequence[Path]) -
     return chosen
 
 
+def list_validation_files(folder: Path, files: Sequence[Path]) -> set[Path]:
+    """Return those of the folder's files that are its split `validation`, if it has one beside `train`."""
+    splits = _sort_into_splits(folder, files, "name the files that you want")
+    return splits.get(VALIDATION_SPLIT, set()) if DEFAULT_SPLIT in splits else set()
+
+
 def _sort_into_splits(folder: Path, files: Sequence[Path], advice: str) -> dict[str, set[Path]]:
     """Return the files of each split, as `datasets` assigns them.
 
@@ -113,16 +120,7 @@ def stream_hub_rows(name: HubName, advice: str) -> Generator[Row, None, None]:
     Raises:
         BadInput, MissingTool: the data set cannot be fetched or read.
     """
-    datasets = _import_datasets(name.repo)
-    address = f"{SCHEME}datasets/{name.repo}"
-    with _explain_errors(name.repo), translate_hub_errors(name.repo, "data set", advice), _explain_absence(name):
-        if hub_layouts.has_script(name):
-            yield from _stream_named_files(datasets, name)
-            return
-
-        selection = _select_files(datasets, address, name)
-        builder = datasets.load_dataset_builder(address, revision=name.commit, **selection)
-
+    with _open_on_hub(name, advice) as builder:
         splits = [*map(str, builder.config.data_files)]
         split = _choose_split(name.repo, splits, name.split, "choose one with :split=NAME")
 
@@ -141,6 +139,22 @@ def _stream_named_files(datasets: Any, name: HubName) -> Iterator[Row]:
             yield from _stream_split(builder, DEFAULT_SPLIT, bool(name.limit))
         else:
             yield from _stream_text_files([address])
+
+
+def list_hub_splits(name: HubName) -> list[str]:
+    """Return the splits of a data set at `name.commit`. Raises as `stream_hub_rows`."""
+    with _open_on_hub(name, "") as builder:
+        return [*map(str, builder.config.data_files)]
+
+
+@contextmanager
+def _open_on_hub(name: HubName, advice: str) -> Iterator[Any]:
+    """Yield the data set's builder, and explain the errors of the block."""
+    datasets = _import_datasets(name.repo)
+    address = f"{SCHEME}datasets/{name.repo}"
+    with _explain_errors(name.repo), translate_hub_errors(name.repo, "data set", advice), _explain_absence(name):
+        selection = _select_files(datasets, address, name)
+        yield datasets.load_dataset_builder(address, revision=name.commit, **selection)
 
 
 def _are_plain_text(builder: Any, addresses: Sequence[str], is_limited: bool) -> bool:

@@ -14,12 +14,13 @@ import hashlib
 import logging
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.fingerprints import digest_file
+from haloforge.core.hub import HubUnreachable
 from haloforge.core.launch import suggest_upload
 from haloforge.judge.importers.folders import layouts
 from haloforge.judge.importers.folders.folder_files import drop_aliases, list_files, refuse_gaps, sort_paths, walk_files
@@ -76,6 +77,39 @@ def find_source(name: str, what: str, limit: int | None = None) -> Path:
         raise
 
 
+def find_validation_split(name: str) -> list[str]:
+    """Return the names of a source's split `validation`, if it has one beside `train`. Raises as `find_source`.
+
+    The name of a data set on the hub must have its commit (`pin_commit`).
+    """
+    split = data_sets.VALIDATION_SPLIT
+    if is_hub_name(name):
+        return [f"{name}:split={split}"] if _has_validation_split(name) else []
+
+    source = find_source(name, "training data")
+    if not source.is_dir():
+        return []
+    if data_sets.is_saved_set(source):
+        has_both = all((source / part).is_dir() for part in (data_sets.DEFAULT_SPLIT, split))
+        return [str(Path(name, split))] if has_both else []
+
+    files = list_distinct_files(source) if has_shards(source) else []
+    shards = [file for file in files if _is_shard(file)]
+    members = data_sets.list_validation_files(source, files) if len(shards) > 1 else ()
+    return [str(name / shard.relative_to(source)) for shard in shards if shard in members]
+
+
+def _has_validation_split(name: str) -> bool:
+    selection = parse_hub_name(name)
+    if selection.split:
+        return False
+    try:
+        return {data_sets.DEFAULT_SPLIT, data_sets.VALIDATION_SPLIT} <= {*data_sets.list_hub_splits(selection)}
+    except HubUnreachable:  # a stored copy of the training rows may serve without the hub
+        _log.warning("the hub cannot be reached, so a split validation of %s is not looked for", selection.repo)
+        return False
+
+
 def fetch_if_on_hub(name: str | Path) -> Path:
     """Return the argument of a public reader as a source. Only a text can name a data set on the hub."""
     return fetch_rows(name) if isinstance(name, str) and is_hub_name(name) else Path(name)
@@ -92,8 +126,10 @@ def digest_source(source: Path) -> str:
     return hashlib.sha256(ascii(digests).encode()).hexdigest()[:32]
 
 
-def name_source(name: str) -> str:
-    """Return a short name for the files that are made from a source."""
+def name_source(name: str | Sequence[str]) -> str:
+    """Return a short name for the files that are made from a source, or from several."""
+    if not isinstance(name, str):
+        return "-".join(map(name_source, name))[:100]
     if is_hub_name(name):
         return parse_hub_name(name).stem
     path = Path(name)

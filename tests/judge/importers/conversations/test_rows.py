@@ -113,11 +113,11 @@ def test_a_row_of_no_form_is_named_by_its_line(read, row, words):
 
 
 def test_what_is_not_trained_on_is_named_once_with_a_count(read, caplog):
-    row = {"prompt": "Q", "completion": "A", "context": "In Rust.", "source": "web"}
+    row = {"prompt": "Q", "completion": "A", "explanation": "In Rust.", "source": "web"}
     rows = read(row, row, {"messages": said("Q", " ", "R", "B"), "prompt": "Q"})
     assert [one.completion for one in rows] == ["A", "A", "B"]
     assert [message.partition("data.jsonl: ")[2] for message in caplog.messages] == [
-        '"context" is not trained on (in 2 of the rows)',
+        '"explanation" is not trained on (in 2 of the rows)',
         "an empty answer is not trained on (in 1 of the rows)",
     ]
 
@@ -166,3 +166,22 @@ def test_an_empty_list_of_tools_in_a_text_is_no_content(tmp_path, caplog):
     file = tmp_path / "rows.jsonl"
     file.write_text(json.dumps({"prompt": "a", "completion": "b", "tools": "[]"}))
     assert (len(read_sft_rows(file)), caplog.text) == (1, "")
+
+
+def test_the_model_sees_a_rows_context_unless_an_earlier_training_hid_it(read, caplog):
+    dolly = {"instruction": "Who owns it?", "context": "It is Ada's.", "response": "Ada", "system": SYSTEM.text}
+    assert read(dolly) == [SftRow("Who owns it?\n\nIt is Ada's.", "Ada", (SYSTEM,))]
+    assert not caplog.text
+    assert read(dolly, hidden=("system", "context")) == [SftRow("Who owns it?", "Ada", (SYSTEM,))]
+
+    first, second = read({"messages": said("Q", "A", "R", "B"), "context": "C"})
+    assert (first.prompt, second.prompt, second.before[0].text) == ("Q\n\nC", "R", "Q\n\nC")
+
+
+def test_a_mapping_of_columns_overrules_every_guess(read):
+    row = {"messages": said("Q", "A"), "instruction": "I", "mine": "M", "completion": "C", "label": "no"}
+    assert read(row, columns={"prompt": "mine", "answer": "label"}) == [SftRow("M", "no")]
+    with pytest.raises(BadInput, match="--column prompt=NAME"):
+        read({"input": "Q", "target": "A"})
+    with pytest.raises(BadInput, match="has 'rule'"):
+        read({"prompt": "Q", "completion": "A"}, columns={"system": "rule"})

@@ -137,7 +137,7 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
         task for members in (prepared.validation, *prepared.test_sets.values()) for task in members.values()
     ]
     max_tokens = first_prompt.longest_tokens + config.generation.max_new_tokens
-    replay_rows = stored.replay_rows if stored else read_replay_rows(config, held_out_tasks)
+    replay_rows = stored.replay_rows if stored else read_replay_rows(config, held_out_tasks, prepared.hidden_fields)
     return replace(
         prepared,
         first_prompt=first_prompt,
@@ -185,7 +185,7 @@ def _import_tasks(config: RaftConfig, demo: DemoFolder | None, resumed: RunFolde
     if initial:
         all_tasks = restore_ids(all_tasks, initial)
 
-    as_read, split = choose_tasks(config, all_tasks, stored_split, prepared.history)
+    as_read, split = choose_tasks(config, all_tasks, stored_split, prepared.history, hidden)
     prepared = replace(prepared, tasks=as_read.tasks, held_out=as_read.held_out, split=split)
     unworded = _check_tasks(replace(prepared, hidden_fields=hidden, fields=fields), config, bad_rows, resumed)
     if resumed and unworded.matches_stored_tasks(record["identity"]):

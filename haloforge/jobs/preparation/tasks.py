@@ -174,6 +174,7 @@ def choose_tasks(
     all_tasks: Tasks,
     split: Split | None = None,
     history: TaskHistory | None = None,
+    hidden: Collection[str] = (),
 ) -> tuple[Tasks, Split]:
     """Add the few-shot context, and take the held-out sets out of the prompts.
 
@@ -182,13 +183,14 @@ def choose_tasks(
     Args:
         split: the stored split. None: a new one is drawn.
         history: that of the starting model, which a new split follows.
+        hidden: see `read_all_tasks`.
     """
     assert config.prompts is not None
     demo, tasks, named_sets = all_tasks
     has_few_shot = config.generation.few_shot or any(task.few_shot for task in tasks.values())
     if has_few_shot:
         file = config.generation.few_shot
-        few_shot = read_few_shot(find_task_file(file, "few-shot context")) if file else ()
+        few_shot = read_few_shot(find_task_file(file, "few-shot context"), hidden) if file else ()
         tasks = add_few_shot(tasks, few_shot)
         named_sets = {name: add_few_shot(members, few_shot) for name, members in named_sets.items()}
 
@@ -220,11 +222,11 @@ def _without(tasks: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Task
     return {id_: task for id_, task in tasks.items() if (task.text, write_question(task)) not in held_out_keys}
 
 
-def read_few_shot(path: Path) -> tuple[Turn, ...]:
+def read_few_shot(path: Path, hidden: Collection[str] = ()) -> tuple[Turn, ...]:
     """Read rows of questions and answers as earlier turns, or any other file as a text to put before the task."""
     if path.suffix in (".jsonl", ".json", ".csv", ".parquet", ".arrow") or not path.is_file():
         turns: list[Turn] = []
-        for row in read_sft_rows(path):
+        for row in read_sft_rows(path, hidden=hidden):
             if row.prompt is None:
                 raise BadInput(f"generation.few_shot: a row of {path} has no question; expected prompt and completion")
             if not row.calls:  # the row of the answer after it has the calls too

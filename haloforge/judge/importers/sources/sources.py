@@ -20,7 +20,6 @@ from pathlib import Path
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.fingerprints import digest_file
-from haloforge.core.hub import HubUnreachable
 from haloforge.core.launch import suggest_upload
 from haloforge.judge.importers.folders import layouts
 from haloforge.judge.importers.folders.folder_files import drop_aliases, list_files, refuse_gaps, sort_paths, walk_files
@@ -105,8 +104,8 @@ def _has_validation_split(name: str) -> bool:
         return False
     try:
         return {data_sets.DEFAULT_SPLIT, data_sets.VALIDATION_SPLIT} <= {*data_sets.list_hub_splits(selection)}
-    except HubUnreachable:  # a stored copy of the training rows may serve without the hub
-        _log.warning("the hub cannot be reached, so a split validation of %s is not looked for", selection.repo)
+    except BadInput as e:  # a stored copy of the training rows may serve without the hub
+        _log.warning("cannot tell whether %s has a split validation, so none is used: %s", selection.repo, e)
         return False
 
 

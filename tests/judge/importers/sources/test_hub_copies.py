@@ -18,7 +18,7 @@ from haloforge.core.errors import BadInput
 from haloforge.jobs.preparation.commits import pin_data_sets
 from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.importers.sources.files import read_rows
-from haloforge.judge.importers.sources.sources import find_source, pin_commit, unpin_if_outdated
+from haloforge.judge.importers.sources.sources import find_source, find_validation_split, pin_commit, unpin_if_outdated
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.rewards.rows import load_rows
 from haloforge.run.folders.output import OutputFolder
@@ -244,6 +244,18 @@ def test_without_the_hub_a_name_means_its_last_copy(call, server, monkeypatch):
     assert call(read_prompts, "lab/plain.v2") == tasks
     with pytest.raises(BadInput, match="hf download --repo-type dataset lab/places"):
         call(read_prompts, "lab/places:subset=easy")
+
+
+def test_the_split_validation_is_found_at_the_same_commit(call, server, monkeypatch):
+    server.push("lab/two", {"train.jsonl": as_jsonl(make_rows("a")), "validation.jsonl": as_jsonl(make_rows("b"))})
+    pinned = call(pin_commit, "lab/two")
+    (name,) = call(find_validation_split, pinned)
+    assert name.startswith(pinned)
+    assert [task.id for task in call(read_prompts, name)] == ["b"]
+    assert call(find_validation_split, call(pin_commit, "lab/plain.v2")) == []
+
+    monkeypatch.setattr(server, "fault", "a web page")
+    assert call(find_validation_split, f"lab/two:commit={'0' * 40}") == []
 
 
 def test_the_images_of_a_data_set_come_along(call, server):

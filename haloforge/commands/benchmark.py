@@ -51,7 +51,7 @@ Config = Annotated[str | None, typer.Option(help="YAML config, as for `raft trai
 Answers = Annotated[str | None, typer.Option(help="verify these answers (a file, or `reference`), not a model's")]
 Fresh = Annotated[bool, typer.Option("--fresh", help="discard stored samples and sample again")]
 GroupWith = Annotated[
-    str | None, typer.Option(hidden=True, help="more tasks of the same dataset, to tell labels from related tasks")
+    str | None, typer.Option(help="more tasks of the same dataset, to tell labels from related tasks")
 ]
 
 OPTIONS_OF_FULL = {

@@ -35,8 +35,7 @@ def test_the_page_of_commands_has_each_flag_that_help_prints():
             assert borrowed <= described[other or "Common options"], title
             listed |= borrowed
         printed = CliRunner().invoke(app, [*title.strip("`").split()[1:], "--help"]).output
-        unlisted = set(re.findall(r"^- `(--[\w-]+).*; not in `--help`$", chapters[title], re.M))
-        assert listed - unlisted == set(re.findall(r"^  (--[\w-]+)", printed, re.M)) - {"--help"}, title
+        assert listed == set(re.findall(r"^  (--[\w-]+)", printed, re.M)) - {"--help"}, title
 
 
 def test_the_page_of_settings_begins_with_a_dozen_core_keys():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import inspect
 import re
 import textwrap
@@ -84,13 +83,9 @@ def list_commands(command: Any, name: str) -> Iterator[tuple[str, Any]]:
 
 
 def read_option(parameter: Any, command: Any) -> Option:
-    shown = copy.copy(parameter)
-    shown.hidden = False  # a hidden option has no help record
-    typed, text = shown.get_help_record(typer.Context(command))
+    typed, text = parameter.get_help_record(typer.Context(command))
 
     text = NOTES.sub(format_notes, " ".join(text.split()))
-    if parameter.hidden:
-        text += "; not in `--help`"
 
     names, value = TYPED.findall(typed)[0]
     if value.startswith(" <"):  # a type, or choices

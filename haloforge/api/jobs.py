@@ -58,19 +58,14 @@ def call_benchmark_job(
     fresh: bool,
     quiet: bool,
 ) -> Result:
-    from haloforge.benchmark.job import Benchmark, Server, measure_model
+    from haloforge.benchmark.job import Server, define_benchmark, measure_model
     from haloforge.benchmark.results import format_result
-    from haloforge.data.grouping import name_groups
-    from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks_for
+    from haloforge.benchmark.tasks import TaskReader
     from haloforge.jobs.preparation.tools import use_environment_reward
-    from haloforge.judge.importers.sources.sources import name_source
 
     config = use_environment_reward(config)
-    assert config.prompts is not None
-    bad = make_bad_rows(config)
-    tasks = read_tasks_for(config, config.prompts, bad=bad)
-    benchmark = Benchmark(config, name_source(config.prompts), tasks, file, samples, groups=name_groups(tasks))
-    benchmark = benchmark.without_bad_rows(bad)
+    reader = TaskReader(config)
+    benchmark = define_benchmark(config, reader.name, reader.read, file, fresh, samples=samples)
     result = measure_model(benchmark, model, fresh, quiet, Server(url, fields=request) if url else None)
     show(*format_result(result, paths.format_path(file)))
     is_local_folder = not url and Path(model).is_dir()

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
@@ -52,6 +53,8 @@ class Benchmark:
     """The arguments after `haloforge benchmark` that selected the tasks and the settings."""
     groups: Mapping[str, str] = field(default_factory=dict)
     """What `name_groups` has found for the tasks, before any few-shot examples made them look alike."""
+    store_tasks: Callable[[Path], None] | None = None
+    """Writes newly imported tasks into the samples folder."""
 
     def __post_init__(self) -> None:
         if not self.tasks:
@@ -80,6 +83,14 @@ class Benchmark:
         schemas_digest = digest_schemas(task.tool_use for task in self.tasks.values()).get(SCHEMAS_KEY, "")
         comparable = adopt_tasks(stored.to_json(), current.to_json(), self.digest + schemas_digest)
         return Provenance.from_json(comparable).find_changes(current)
+
+    @contextmanager
+    def record(self, current: Provenance, changes: Changes) -> Iterator[Provenance]:
+        """Renew the samples folder, which the caller holds, for a measurement in the block. Yield its record."""
+        with self.folder.renew(current, changes, self.prompt_digests) as provenance:
+            if self.store_tasks:
+                self.store_tasks(self.folder.path)
+            yield provenance
 
     def list_requests(self, questions: Mapping[str, Question]) -> list[SampleRequest]:
         generation = self.config.generation

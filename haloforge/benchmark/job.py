@@ -11,19 +11,24 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 from haloforge import migrations
 from haloforge.benchmark import figures
 from haloforge.benchmark.definition import Benchmark, Measurement
 from haloforge.benchmark.local import measure_local_model
+from haloforge.benchmark.samples_folder import SamplesFolder
 from haloforge.benchmark.served import Server, measure_served_model
+from haloforge.benchmark.tasks import ReadTasks
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import SCORED, Answer, Sample, Task, VerifiedSample, VerifyResult, is_abstention
 from haloforge.core.secrecy import hide_secrets
 from haloforge.evaluation.abstention import settle_abstentions
 from haloforge.evaluation.verifier_settings import make_judge
+from haloforge.jobs.preparation.tasks import make_bad_rows
 from haloforge.judge.judging import verify_answers
 from haloforge.judge.provenance.watching import record_data_files
 from haloforge.judge.tasks.answers import RowAnswer
@@ -32,7 +37,21 @@ from haloforge.progress.stages import Stage
 from haloforge.run.folders.output import OutputFolder
 from haloforge.run.metrics import find_commonest_reason, summarise_episodes
 
-__all__ = ["Benchmark", "Server", "collect_references", "judge_answers", "measure_model"]
+__all__ = ["Benchmark", "Server", "collect_references", "define_benchmark", "judge_answers", "measure_model"]
+
+
+def define_benchmark(
+    config: RaftConfig, name: str, read: ReadTasks, output: Path, fresh: bool = False, **settings: Any
+) -> Benchmark:
+    """Return the benchmark for a result file, without the tasks that cannot be verified. Raises BadInput.
+
+    Args:
+        settings: further fields of `Benchmark`.
+    """
+    folder = SamplesFolder(output)
+    found = read(folder if not fresh and folder.LAYOUT.has_record(folder.path) else None)
+    benchmark = Benchmark(config, name, found.tasks, output, groups=found.groups, store_tasks=found.store, **settings)
+    return benchmark.without_bad_rows(replace(make_bad_rows(config), reasons=dict(found.left_out)))
 
 
 def measure_model(

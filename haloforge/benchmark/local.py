@@ -89,7 +89,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     with folder.hold(fresh):
         stored = _read_provenance(folder, start)  # now the weights are there, and no other command can write
         changes = benchmark.find_changes(stored, provenance) if stored else Changes()
-        with folder.renew(provenance, changes, benchmark.prompt_digests) as provenance:
+        with benchmark.record(provenance, changes) as provenance:
             attempt = partial(_sample_and_verify, benchmark, start, questions, first_prompt, folder, quiet)
             verified, blank, timing, dtype = run_with_restarts(attempt, folder.path)
 

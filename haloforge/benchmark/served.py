@@ -168,7 +168,7 @@ async def _measure(
         changes = Changes()
         if stored:
             changes = await _find_changes(benchmark, stored, provenance, client, generator, request_log, requests)
-        provenance = recording.enter_context(folder.renew(provenance, changes, benchmark.prompt_digests))
+        provenance = recording.enter_context(benchmark.record(provenance, changes))
 
         await exit_stack.enter_async_context(ticking(progress))
         answer = partial(benchmark.evaluate, generator, grader, questions, progress, at_once, is_metered=True)

@@ -11,15 +11,15 @@ import typer
 
 from haloforge import config as schema
 from haloforge.commands.benchmark_job import measure_and_print, print_ranking
+from haloforge.commands.columns import Columns, parse_columns
 from haloforge.commands.database import Database, NoValues, Tables, choose_database
-from haloforge.commands.options import Base, Debug, Quiet, Set, SkipBad, collect_settings
-from haloforge.commands.raft import Environment, Temperature, Tools, Verifier
+from haloforge.commands.options import Base, Debug, Quiet, Set, SkipBad, collect_settings, collect_sources
+from haloforge.commands.raft import Environment, Prompts, Temperature, Tools, Verifier
 from haloforge.config import RaftConfig
 from haloforge.config.idle import is_for_training
 from haloforge.config.reading import set_nested
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Task
 from haloforge.progress.terminal import exit_on_error, show
 
 if TYPE_CHECKING:
@@ -70,9 +70,8 @@ def run(
     model: AnyModel = None,
     base: Base = None,
     url: Url = None,
-    prompts: Annotated[
-        str | None, typer.Option("--tasks", "--prompts", help="tasks with tests: file, folder, pattern or hub id")
-    ] = None,
+    prompts: Prompts = None,
+    column: Columns = None,
     database: Database = None,
     tables: Tables = None,
     no_values: NoValues = False,
@@ -108,7 +107,8 @@ def run(
             samples = 0 if server else 20
 
         flag_values = {
-            "prompts": prompts,
+            "prompts": collect_sources(prompts),
+            "columns": parse_columns(column) or None,
             "verifier.type": verifier,
             "episodes.tools": tools or None,
             "episodes.environment": environment,
@@ -117,44 +117,16 @@ def run(
             "verifier.skip_bad": skip_bad or None,
         }
         settings = resolve_settings(config, set_, flag_values)
-        task_file = settings.prompts
-        if not task_file:
+        if not settings.prompts:
             raise BadInput("name the tasks with --prompts")
 
-        from haloforge.benchmark.forms import add_examples, add_own_answers
-        from haloforge.benchmark.own_answers import has_run_statistics
-        from haloforge.data.grouping import take_with_groups
-        from haloforge.data.questions import read_questions
-        from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows, read_tasks, read_tasks_for
-        from haloforge.judge.importers.sources.sources import find_source, name_source
+        from haloforge.benchmark.tasks import TaskReader
 
-        bad_rows = make_bad_rows(settings)
-        shown_database = choose_database(database, tables, no_values)
-
-        def read(file: str, what: str, **options: Any) -> dict[str, Task]:
-            if shown_database:
-                questions = read_questions(find_source(file, what), shown_database, settings.allow_weak)
-                return {task.id: task for task in questions}
-            return read_tasks(file, what, **options)
-
-        if shown_database:
-            all_tasks = read(task_file, "prompts")
-        else:
-            all_tasks = read_tasks_for(settings, task_file, bad=bad_rows, limit=limit)
-        others = read_tasks_for(settings, group_with, bad=make_bad_rows(settings)) if group_with else {}
-        tasks, groups = take_with_groups(all_tasks.values(), limit, others.values())
-
-        examples_path = find_task_file(few_shot, "few-shot examples") if few_shot else None
-        if examples_path and has_run_statistics(examples_path):
-            tasks = add_own_answers(tasks, examples_path)
-        elif few_shot:
-            tasks = add_examples(tasks, read(few_shot, "few-shot examples", untested=True).values())
-
+        reader = TaskReader(settings, limit, few_shot, group_with, choose_database(database, tables, no_values))
         measure_and_print(
             settings,
-            name_source(task_file),
-            tasks,
-            groups,
+            reader.name,
+            reader.read,
             models=model,
             samples=samples,
             k=k,
@@ -163,7 +135,6 @@ def run(
             fresh=fresh,
             quiet=quiet,
             server=server,
-            bad=bad_rows,
             command=rebuild_command(context),
         )
 
@@ -197,9 +168,9 @@ def evaluate(
 ) -> None:
     """Evaluate a model on a public benchmark, prompted as the benchmark's own harness does."""
     with exit_on_error(debug, quiet):
+        from haloforge.benchmark.tasks import BenchmarkTasks
         from haloforge.data.grouping import MAX_LATER_TASKS, name_groups
         from haloforge.data.prepare import find_set, tasks
-        from haloforge.jobs.preparation.tasks import make_bad_rows
 
         server = choose_server(url, model, answers, at_once, form, request)
         if samples is None:
@@ -213,15 +184,15 @@ def evaluate(
 
         flag_values = {"model.base": base, "generation.temperature": temperature, "verifier.skip_bad": skip_bad or None}
         settings = resolve_settings(config, set_, flag_values)
-        bad_rows = make_bad_rows(settings)
-        selected_tasks = {task.id: task for task in islice(tasks(name, split, input, bad_rows.reasons), limit)}
+        left_out: dict[str, str] = {}
+        selected_tasks = {task.id: task for task in islice(tasks(name, split, input, left_out), limit)}
         # Later tasks help to find the groups, but are not worth a download.
         later_tasks = islice(tasks(name, split, input), limit, limit + MAX_LATER_TASKS) if input and limit else ()
+        found = BenchmarkTasks(selected_tasks, name_groups(selected_tasks, later_tasks), left_out)
         measure_and_print(
             settings,
             name,
-            selected_tasks,
-            name_groups(selected_tasks, later_tasks),
+            lambda _: found,
             models=model,
             samples=samples,
             k=k,
@@ -230,7 +201,6 @@ def evaluate(
             fresh=fresh,
             quiet=quiet,
             server=server,
-            bad=bad_rows,
             command=rebuild_command(context),
         )
 

@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput, RunStopped
-from haloforge.core.records import Task
 from haloforge.progress.terminal import show
 
 if TYPE_CHECKING:
     from haloforge.benchmark.definition import Benchmark
     from haloforge.benchmark.served import Server
-    from haloforge.judge.tasks.bad_rows import BadRows
+    from haloforge.benchmark.tasks import ReadTasks
 
 COMPARISON_PAGE = "compare.html"
 
@@ -25,8 +25,7 @@ COMPARISON_PAGE = "compare.html"
 def measure_and_print(
     config: RaftConfig,
     name: str,
-    tasks: dict[str, Task],
-    groups: Mapping[str, str],
+    read: ReadTasks,
     models: Sequence[str] | None,
     samples: int,
     k: str | None,
@@ -35,18 +34,16 @@ def measure_and_print(
     fresh: bool,
     quiet: bool,
     server: Server | None = None,
-    bad: BadRows | None = None,
     command: tuple[str, ...] = (),
 ) -> None:
     """Evaluate the models, or verify the ready-made `answers`, and print the result. Several models are ranked."""
     from haloforge.benchmark.figures import choose_ks
-    from haloforge.benchmark.job import Benchmark, collect_references, judge_answers, measure_model
+    from haloforge.benchmark.job import collect_references, define_benchmark, judge_answers, measure_model
     from haloforge.benchmark.results import format_result
     from haloforge.jobs.preparation.tasks import make_bad_rows
     from haloforge.judge.importers.sources.sources import find_source
     from haloforge.judge.tasks.answers import UnusableRow, read_answers
 
-    bad = bad or make_bad_rows(config)
     ks = parse_ks(k)
     if not models:
         models = [config.start_point] if config.start_point else []
@@ -61,29 +58,34 @@ def measure_and_print(
 
     result_file = paths.resolve_output(output or f"results/{Path(answers or models[0]).name}-{name}.json")
     if not answers:
-        benchmark = Benchmark(
-            config, name, tasks, result_file, samples, choose_ks(ks, samples), command=command, groups=groups
-        )
-        benchmark = benchmark.without_bad_rows(bad)
+        settings = {"samples": samples, "ks": choose_ks(ks, samples), "command": command}
+        define = partial(define_benchmark, config, name, read, fresh=fresh, **settings)
         if len(models) > 1:
             folder = result_file if output else result_file.parent
-            return measure_and_rank(benchmark, models, folder, fresh, quiet, server)
-        result = measure_model(benchmark, models[0], fresh, quiet, server)
+            return measure_and_rank(define, name, models, folder, fresh, quiet, server)
+        result = measure_model(define(result_file), models[0], fresh, quiet, server)
     else:
-        benchmark = Benchmark(config, name, tasks, result_file, ks=ks or (), groups=groups).without_bad_rows(bad)
+        benchmark = define_benchmark(config, name, read, result_file, fresh=True, ks=ks or ())
         if answers == "reference":
             loaded_answers = collect_references(benchmark.tasks)
         else:
             path = find_source(answers, "answers")
             unusable: list[UnusableRow] = []
             loaded_answers = read_answers(path, benchmark.tasks.values(), unusable.append, config.verifier.untested)
+            bad = replace(make_bad_rows(config), reasons=benchmark.left_out)
             bad.settle({f"{path}, {row.place}": row.reason for row in unusable})
         result = judge_answers(benchmark, loaded_answers, answers, quiet)
     show(*format_result(result, paths.format_path(result_file)))
 
 
 def measure_and_rank(
-    benchmark: Benchmark, models: Sequence[str], folder: Path, fresh: bool, quiet: bool, server: Server | None
+    define: Callable[[Path], Benchmark],
+    tasks_name: str,
+    models: Sequence[str],
+    folder: Path,
+    fresh: bool,
+    quiet: bool,
+    server: Server | None,
 ) -> None:
     """Evaluate each model in turn and print the ranking. If a model fails, the others are still ranked."""
     from haloforge.benchmark.comparison_page import require_own_page
@@ -100,7 +102,7 @@ def measure_and_rank(
 
     are_distinct = len({Path(model).name for model in models}) == len(models)
     names = {model: Path(model).name if are_distinct else model.strip("./").replace("/", "--") for model in models}
-    results = {model: folder / f"{name}-{benchmark.name}.json" for model, name in names.items()}
+    results = {model: folder / f"{name}-{tasks_name}.json" for model, name in names.items()}
     for file in results.values():
         require_own_result(file, fresh)
     require_own_page(folder / COMPARISON_PAGE)
@@ -109,7 +111,7 @@ def measure_and_rank(
     failures = []
     for model, file in results.items():
         try:
-            measure_model(replace(benchmark, output=file), model, fresh, quiet, server)
+            measure_model(define(file), model, fresh, quiet, server)
         except RunStopped as e:
             failures.append(f"{model} is not ranked: {e}")
             show(failures[-1])

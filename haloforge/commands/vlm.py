@@ -123,6 +123,7 @@ def benchmark(
     with exit_on_error(debug, quiet):
         from pathlib import Path
 
+        from haloforge.benchmark.tasks import BenchmarkTasks
         from haloforge.data.grouping import take_with_groups
         from haloforge.data.image_tasks import IMAGE_SETS, load_image_tasks
         from haloforge.data.sets import SETS
@@ -137,12 +138,11 @@ def benchmark(
         loaded = load_image_tasks(
             dataset, split, input, None if is_local else limit, parse_columns(column) or settings.columns
         )
-        tasks, groups = take_with_groups(loaded.values(), limit)
+        found = BenchmarkTasks(*take_with_groups(loaded.values(), limit))
         measure_and_print(
             settings,
             Path(dataset).stem,
-            tasks,
-            groups,
+            lambda _: found,
             models=[model] if model else [],
             samples=samples,
             k=k,

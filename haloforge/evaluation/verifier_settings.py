@@ -10,8 +10,10 @@ from haloforge.config import RaftConfig, VerifierBlock
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Sample, TrlCompletion
 from haloforge.judge.judge import Judge
+from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.verdicts import Fingerprints
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
+from haloforge.judge.verifiers import kind_of
 from haloforge.judge.verifiers.custom import names_users_own
 from haloforge.model.rendering import load_tokenizer
 from haloforge.model.trl_form import decode_as_trl
@@ -55,3 +57,9 @@ def open_run_cache(config: RaftConfig, machines: Fingerprints) -> VerdictCache:
 
 def make_judge(config: RaftConfig) -> Judge:
     return Judge(config.verifier.type, build_verifier_arguments(config), config.verifiers.cache)
+
+
+def list_verifier_languages(config: RaftConfig) -> tuple[str, ...]:
+    """Return the languages that the verifier accepts. Empty if it declares none."""
+    verifier = kind_of(config.verifier.type)
+    return tuple(verifier.rows) if issubclass(verifier, ProgramVerifier) else ()

@@ -18,11 +18,12 @@ from haloforge.data.grouping import take_with_groups
 from haloforge.evaluation.abstention import read_floor, settle_abstentions
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.verified import collect_outcomes
+from haloforge.evaluation.verifier_settings import list_verifier_languages
 from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.run_store import read_held_out
 from haloforge.jobs.preparation.tasks import read_tasks_for
 from haloforge.jobs.preparation.tools import offer_tools
-from haloforge.judge.tasks.prompts import name_function
+from haloforge.judge.tasks.prompts import finish_prompt, name_function
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_json_object
 from haloforge.model.project_form import apply_form, decide_form
@@ -107,7 +108,7 @@ def find_source(name: str, prompts: str | None, max_tasks: int, config: RaftConf
 
     start = resolve_start_point(find_model(name), other_base=config.model.base)
     config = inherit_prompt_format(config, start)
-    tasks, groups = _read_named_tasks(config, prompts, max_tasks) if prompts else ({}, {})
+    tasks, groups = _read_named_tasks(config, start, prompts, max_tasks) if prompts else ({}, {})
     config = fit_to_context(config, start.base_dir) if tasks else config
     return _decide_form(ExportSource(start, folder.name or "model", config, tasks, groups=groups))
 
@@ -133,7 +134,7 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int, base: str | Non
     source = ExportSource(start, folder.name, config, run=run)
 
     if prompts:
-        tasks, groups = _read_named_tasks(config, prompts, max_tasks)
+        tasks, groups = _read_named_tasks(config, start, prompts, max_tasks)
         return replace(source, tasks=tasks, groups=groups)
     if not max_tasks:
         return source
@@ -190,10 +191,15 @@ def _add_scores(source: ExportSource, selected: Checkpoint, list_rows: _ListRows
     return replace(source, tasks=tasks, greedy=greedy, baseline=baseline, outcomes=outcomes, floor=floor)
 
 
-def _read_named_tasks(config: RaftConfig, name: str, max_tasks: int) -> tuple[dict[str, Task], dict[str, str]]:
-    """Return the first tasks of a source, and their groups."""
+def _read_named_tasks(
+    config: RaftConfig, start: StartPoint, name: str, max_tasks: int
+) -> tuple[dict[str, Task], dict[str, str]]:
+    """Return the first tasks of a source, worded as the model was trained, and their groups."""
     tasks = read_tasks_for(config, name, limit=max_tasks or 1)
-    return take_with_groups(map(name_function, tasks.values()), max_tasks)
+    languages = list_verifier_languages(config)
+    hidden = read_prompt_format(start).hidden
+    finished = (finish_prompt(task, languages, config.generation.system_prompt, hidden) for task in tasks.values())
+    return take_with_groups(finished, max_tasks)
 
 
 def _take_first(tasks: Mapping[str, Task], max_tasks: int) -> dict[str, Task]:

@@ -41,7 +41,7 @@ from haloforge.generators.base import NoAnswer, make_sample
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.judge import Judge
 from haloforge.judge.messages import format_messages
-from haloforge.judge.tasks.prompts import EVALUATION_KEY, name_function
+from haloforge.judge.tasks.prompts import EVALUATION_KEY, finish_prompt
 from haloforge.migrations.teacher import warn_of_told_answers
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
@@ -93,7 +93,7 @@ def choose_tasks(tasks: Sequence[Task], held_out: Sequence[Task], left_out: Coun
         elif task.images or any(turn.role != "system" for turn in task.conversation[:-1]):
             left_out["it has images or earlier turns"] += 1
         else:
-            chosen.append(name_function(task))
+            chosen.append(finish_prompt(task))
     return chosen
 
 

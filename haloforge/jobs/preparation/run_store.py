@@ -56,7 +56,7 @@ def store_inputs(folder: Path, config: RaftConfig, sources: Mapping[str, Source]
     parts["replay"] = [asdict(row) for row in inputs.replay_rows]
     parts["teacher"] = [asdict(answer) for answer in inputs.teacher_answers]
 
-    named_files = [path for members in groups.values() for task in members.values() for path in _list_files(task)]
+    named_files = [path for members in groups.values() for task in members.values() for path in list_named_files(task)]
     write_store(folder, sources, _describe_reading(config), parts, named_files)
 
 
@@ -100,7 +100,7 @@ def _describe_reading(config: RaftConfig) -> dict[str, Any]:
     }
 
 
-def _list_files(task: Task) -> Iterator[str]:
+def list_named_files(task: Task) -> Iterator[str]:
     yield from (image.path for image in task.images)
     if task.database:
         yield task.database.path

@@ -112,6 +112,7 @@ BENCHMARK_SAMPLES = Layout(
         "blank_samples.jsonl",
         "blank_verified.jsonl",
         "requests.jsonl",
+        "stored_tasks.jsonl",
         EARLIER_REWARDS_FOLDER,
     ),
 )

@@ -5,6 +5,7 @@ Each tiny model learns one dialogue by heart, and repeats it only if prompt, wei
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shutil
 from dataclasses import dataclass, field, replace
@@ -15,10 +16,12 @@ import pytest
 
 from haloforge.config import RaftConfig
 from haloforge.core.records import ToolCall, ToolUse, TrainingExample, Turn
-from haloforge.export import job
+from haloforge.export import check, job
 from haloforge.export.modelfile import build_modelfile
+from haloforge.export.source import ExportSource
 from haloforge.judge.messages import format_messages
-from haloforge.model.checkpoint import find_model
+from haloforge.judge.tasks.prompts import parse_task
+from haloforge.model.checkpoint import StartPoint, find_model
 from haloforge.model.prompt_format import record_prompt_format
 from haloforge.model.rendering import format_conversation, load_tokenizer, render_example, shows_schemas
 from haloforge.model.tool_results import ResultEncoder
@@ -237,6 +240,29 @@ def test_onnxruntime_asks_as_in_training(trained):
             generator.generate_next_token()
         learnt = [*example.prompt_token_ids, *example.token_ids]
         assert generator.get_sequence(0).tolist() in (learnt, learnt[:-1])
+
+
+@pytest.mark.parametrize("trained", ["episodes without thoughts"], indirect=True)
+@pytest.mark.parametrize("form", job.EXPORT_FORMATS)
+def test_the_check_plays_episodes_in_every_format(trained, form, tmp_path, home):
+    parameters = ", ".join(f"{name}: {type(value).__name__}" for name, value in MOVE_ARGUMENTS.items())
+    described = "".join(f"        {name}: Its {name}.\n" for name in MOVE_ARGUMENTS)
+    code = f'def move({parameters}):\n    """Move.\n\n    Args:\n{described}    """\n    return "{RESULT.text}"\n'
+    (tmp_path / "stock.py").write_text(code)
+
+    config = trained.config.with_values({"episodes.tools": ["stock.py"], "generation.max_new_tokens": 2 * MAX_TOKENS})
+    task = parse_task({"id": "a", "prompt": QUESTION.text, "answer": ANSWER}).with_schemas((json.dumps(MOVE),))
+    start = StartPoint(str(trained.folder / "base"))
+    source = ExportSource(start, "model", config, {"a": task}, has_tools=True, working_folder=tmp_path)
+
+    written, _ = job.export_model(
+        str(trained.folder / "adapter"), form, str(tmp_path / "out"), check=False, config=config
+    )
+    model = Path(start.base_dir) if form == "gguf" else written
+    (judged,) = asyncio.run(check.answer_tasks(source, form, written, model))
+    assert (judged.sample.text.strip(), judged.sample.episode.calls, judged.sample.episode.failures) == (ANSWER, 1, {})
+    _, _, last_turn = trained.steps[-1]
+    assert judged.sample.prompt_token_ids + judged.sample.token_ids == last_turn.prompt_token_ids + last_turn.token_ids
 
 
 CHATS = [

@@ -62,7 +62,7 @@ def measure_and_print(
         define = partial(define_benchmark, config, name, read, fresh=fresh, **settings)
         if len(models) > 1:
             folder = result_file if output else result_file.parent
-            return measure_and_rank(define, name, models, folder, fresh, quiet, server)
+            return measure_and_rank(config, define, name, models, folder, fresh, quiet, server)
         result = measure_model(define(result_file), models[0], fresh, quiet, server)
     else:
         benchmark = define_benchmark(config, name, read, result_file, fresh=True, ks=ks or ())
@@ -79,6 +79,7 @@ def measure_and_print(
 
 
 def measure_and_rank(
+    config: RaftConfig,
     define: Callable[[Path], Benchmark],
     tasks_name: str,
     models: Sequence[str],
@@ -98,7 +99,7 @@ def measure_and_rank(
     # Report a mistyped model name now, not after the earlier models have been evaluated.
     if not server:
         for model in models:
-            find_start_point(model, benchmark.config.model.base)
+            find_start_point(model, config.model.base)
 
     are_distinct = len({Path(model).name for model in models}) == len(models)
     names = {model: Path(model).name if are_distinct else model.strip("./").replace("/", "--") for model in models}

@@ -245,7 +245,7 @@ def test_onnxruntime_asks_as_in_training(trained):
 @pytest.mark.parametrize("trained", ["episodes without thoughts"], indirect=True)
 @pytest.mark.parametrize("form", job.EXPORT_FORMATS)
 def test_the_check_plays_episodes_in_every_format(trained, form, tmp_path, home):
-    parameters = ", ".join(f"{name}: {type(value).__name__}" for name, value in MOVE_ARGUMENTS.items())
+    parameters = "source: str, count: int, bins: list[int], gently: bool"
     described = "".join(f"        {name}: Its {name}.\n" for name in MOVE_ARGUMENTS)
     code = f'def move({parameters}):\n    """Move.\n\n    Args:\n{described}    """\n    return "{RESULT.text}"\n'
     (tmp_path / "stock.py").write_text(code)

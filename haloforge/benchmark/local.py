@@ -152,6 +152,7 @@ def _allow_chat_tokens(config: schema.RaftConfig, start: StartPoint, longest_pro
 
 def _describe_prompt_form(config: schema.RaftConfig, stored_form: Mapping[str, Any]) -> dict[str, Any]:
     settings = schema.select_identity(config)
+    del settings["generation"]["tell_language"]  # it shows in the digests of the prompts
     kept_choices = {key: stored_form.get(key, True) for key in ("ends_on_token", "inherits_format")}
     return {key: settings[key] for key in ("model", "seed", "generation")} | kept_choices
 

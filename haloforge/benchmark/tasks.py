@@ -24,8 +24,7 @@ from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows
 from haloforge.judge.importers.sources.sources import is_hub_name, name_source
 from haloforge.judge.provenance import digest_values
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.hints import add_language_hint
-from haloforge.judge.tasks.prompts import KeepUnread, read_prompts
+from haloforge.judge.tasks.prompts import KeepUnread, finish_prompt, name_function, read_prompts
 from haloforge.judge.tasks.rows import read_row, write_row
 from haloforge.judge.verifiers.registry import choose_unread
 from haloforge.run.folders.task_store import Row, digest_source, read_store, write_store
@@ -104,8 +103,9 @@ class TaskReader:
         languages = list_verifier_languages(config)
 
         def write(task: Task) -> Row:
-            is_told = "language" not in hidden
-            return write_row(add_language_hint(task, languages, config.generation.system_prompt) if is_told else task)
+            # Asking adds the function's name anyway. Without it, the tasks' digest changes only if a prompt does.
+            finished = finish_prompt(task, languages, config.generation.system_prompt, hidden)
+            return write_row(task if finished == name_function(task) else finished)
 
         return {
             "tasks": list(map(write, tasks.values())),

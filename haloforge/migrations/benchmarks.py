@@ -63,6 +63,7 @@ def samples_to_2(record: Record, files: Files) -> None:
         # Before models had a prompt format of their own, they were asked in their base's.
         form["inherits_format"] = "chat_template" in form["model"]
         form["ends_on_token"] = bool(form.get("ends_on_token"))
+        form["generation"].pop("tell_language", None)
         for block, settings in _EARLIER_SETTINGS.items():
             form[block] = settings | form[block]
         record["prompt_form"] = form

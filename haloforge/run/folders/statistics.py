@@ -55,7 +55,7 @@ class Evaluation(TypedDict, total=False):
     intervals: dict[str, Interval | None]
     """The ends of the 95% intervals of `greedy` and `pass_at_1`."""
     unscored: float
-    """The share of greedy answers without a score; absent if 0. rollout/abstention.py says how they count."""
+    """The share of greedy answers without a score; absent if 0. evaluation/abstention.py says how they count."""
     greedy_lenient: float
     """The greedy share if the presentation of a query's rows is ignored; SQL only."""
     greedy_with_help: float

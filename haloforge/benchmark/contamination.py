@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from itertools import accumulate
 from pathlib import Path
 
 from haloforge.core.files import RowFile
@@ -12,6 +13,7 @@ from haloforge.data.likeness import normalise_text
 from haloforge.data.lineage import find_own_roles
 from haloforge.evaluation.rows import parse_sample_row
 from haloforge.jobs.preparation.ancestors import read_history
+from haloforge.judge.tasks.hints import remove_language_hint
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.run import RunFolder
@@ -46,7 +48,10 @@ def _read_sampled_prompts(run: Path) -> Iterator[str]:
         for row in RowFile(file).read():
             seen = parse_sample_row(row).seen if "seen" in row else None
             task = Task(id="", text=row["prompt"], images=seen.images if seen else ())
-            yield normalise_text(task.subject)
+            subject = remove_language_hint(task.subject)
+            yield normalise_text(subject)
+            if "\n" in subject:
+                yield _name_query(subject)
 
 
 def _began_from_base_model(run: Path) -> bool:
@@ -55,5 +60,19 @@ def _began_from_base_model(run: Path) -> bool:
 
 
 def _was_sampled(task: Task, sampled: set[str]) -> bool:
-    texts = [task.text] if task.database else [task.subject, name_function(task).subject]
-    return any(normalise_text(text) in sampled for text in texts)
+    """Whether the task's question was asked, in any form of prompt: with or without its context, language or values."""
+    if task.database:
+        return _name_query(remove_language_hint(task.text)) in sampled
+
+    # A context and the language follow the question, as paragraphs of their own.
+    paragraphs = map(normalise_text, name_function(task).subject.split("\n\n"))
+    beginnings = accumulate(filter(None, paragraphs), "{} {}".format)
+    return normalise_text(task.subject) in sampled or not sampled.isdisjoint(beginnings)
+
+
+def _name_query(prompt: str) -> str:
+    """Identify a question about a database by the first table and the question, between which its values lie."""
+    _, _, tables = prompt.partition("\n")
+    first_table, _, _ = tables.partition("\n")
+    _, _, question = prompt.rpartition("\n\n")
+    return f"{normalise_text(first_table)}\n{normalise_text(question)}"

@@ -21,11 +21,13 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, VerifiedSample
 from haloforge.demo import functions
+from haloforge.judge.tasks.prompts import parse_task
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.rendering import load_tokenizer, render_prompt
 from haloforge.run.loop.forecast import Forecast, forecast
 from tests.support.fake_runs import make_run, play
 from tests.support.fakes import FakeGenerator, judged, prompt
+from tests.support.shop import write_database
 from tests.support.tiny_models import build_model
 from tests.support.whole_runs import command, finish
 
@@ -236,6 +238,19 @@ def test_the_tasks_of_every_cycle_count_as_trained_on_and_held_out_ones_do_not(t
         (tmp_path / f"cycle_{name}.jsonl").write_text(json.dumps({"prompt": text}) + "\n")
     tasks = {text: Task(text, text) for text in ("first", "held out", "later")}
     assert find_trained_tasks(StartPoint(str(tmp_path / "cycle_12_final")), tasks) == ["first", "later"]
+
+
+def test_a_task_counts_as_trained_on_in_any_form_of_its_prompt(tmp_path):
+    tables = "Answer with one SQLite query on these tables:\nshops(id, city)\n"
+    sampled = ("Who?", "Add.\n\nWrite the answer in C or C++.", f"{tables}\nHow many?")
+    (tmp_path / "cycle_1_samples.jsonl").write_text("".join(json.dumps({"prompt": text}) + "\n" for text in sampled))
+
+    tasks = {text: Task(text, text) for text in ("Who?\n\nBob did.", "Add.", "Who? Bob.")}
+    for question in ("How many?", "Where?"):
+        row = {"question": question, "query": "SELECT 1", "database": str(write_database(tmp_path / f"{question}.db"))}
+        tasks[question] = replace(parse_task(row), text=f"{tables}Values:\nshops.city: 'Oslo'\n\n{question}")
+    trained = find_trained_tasks(StartPoint(str(tmp_path / "cycle_1_final")), tasks)
+    assert trained == ["Who?\n\nBob did.", "Add.", "How many?"]
 
 
 def test_a_forecast_counts_what_can_be_learnt_and_the_run_goes_on_from_it(tmp_path):

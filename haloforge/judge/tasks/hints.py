@@ -28,6 +28,10 @@ def add_language_hint(task: Task, languages: Collection[str], system_prompt: str
     return replace(task, text=f"{task.text.rstrip()}\n\nWrite the answer in {language}.") if language else task
 
 
+def remove_language_hint(text: str) -> str:
+    return re.sub(r"\n\nWrite the answer in [^\n]+\.\Z", "", text)
+
+
 def _has_fixed_prompt(task: Task) -> bool:
     """Whether published scores or the demo's base model depend on the wording, or the answer continues the prompt."""
     is_benchmark = task.origin.is_measured or bool(task.graded_as and task.metadata.get(EVALUATION_KEY))

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -89,6 +90,8 @@ class TaskReader:
 
     def _import(self, hidden: Collection[str], with_examples: bool) -> dict[str, list[Row]]:
         config = self.config
+        if config.generation.tell_language is False:
+            hidden = (*hidden, "language")
         bad = make_bad_rows(config)
         read = partial(self._read_rows, hidden=hidden, untested=config.verifier.untested, keep_unread=self._unread)
 
@@ -124,9 +127,10 @@ class TaskReader:
         limit: int | None = None,
     ) -> list[Task]:
         files = [find_task_file(name, what, limit=limit) for name in names]
-        if self.database:
-            return [task for file in files for task in read_questions(file, self.database, self.config.allow_weak)]
         columns = self.config.columns
+        if self.database:
+            questions = (read_questions(file, self.database, self.config.allow_weak, columns) for file in files)
+            return list(chain.from_iterable(questions))
         return read_prompts(files, "allow" if untested else "refuse", keep_unread, bad, columns=columns, hidden=hidden)
 
     def _find_few_shot_run(self) -> Path | None:
@@ -148,6 +152,7 @@ class TaskReader:
             "database": self.database and repr(self.database),
             "columns": config.columns,
             "keep_unread": self._unread,
+            "tell_language": config.generation.tell_language,
             "languages": list(list_verifier_languages(config)),
             "system_prompt": digest_values(config.generation.system_prompt),
             **config.verifier.model_dump(include={"untested", "skip_bad", "drop_untrusted"}),

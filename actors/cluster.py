@@ -31,7 +31,6 @@ from haloforge.hardware.devices import Gpu
 from haloforge.hardware.formats import Device
 from haloforge.judge.code_digest import digest_code
 from haloforge.processes import sockets
-from haloforge.processes.engine_link import ADDRESS_VARIABLE, EngineLink
 from haloforge.progress.terminal import Terminated, is_debug_on, summarise_error
 
 log = logging.getLogger("haloforge")
@@ -83,8 +82,6 @@ class Cluster:
     dashboard: str | None
     nodes: tuple[Node, ...]
     """The living nodes, the driver's first."""
-    engine_server: EngineLink | None = None
-    """Set in a step of `improve` or `benchmark full`, whose engine server keeps Ray and an engine between steps."""
     can_grow: bool = False
     """Other machines can join a running cluster, but not a Ray that the command has started for itself."""
 
@@ -133,16 +130,11 @@ class Cluster:
 
 
 @contextmanager
-def connect(
-    run: str, settings: ClusterBlock | None = None, engine_server: EngineLink | None = None
-) -> Iterator[Cluster]:
+def connect(run: str, settings: ClusterBlock | None = None) -> Iterator[Cluster]:
     """Connect to the cluster of `cluster.address`, RAY_ADDRESS or this Ray job; without one, start a local Ray.
 
     A local Ray ends with this process, even if that is killed. Inside a job, actors import haloforge from the job's
     working directory or from the installation. Outside a job, the driver's code is uploaded.
-
-    Args:
-        engine_server: if given, it starts the local Ray instead of this process, and chooses the namespace.
 
     Raises:
         BadInput: the address does not answer, the token is wrong, or the dashboard's port is in use.
@@ -151,8 +143,7 @@ def connect(
     address = settings.address or os.environ.get("RAY_ADDRESS")
     joins_running_cluster = bool(address) or paths.is_in_job()
     debug = is_debug_on()
-    server_cluster: Cluster | None = engine_server.call("describe_cluster", settings, debug) if engine_server else None
-    namespace = server_cluster.namespace if server_cluster else f"haloforge-{run}"
+    namespace = f"haloforge-{run}"
     options: dict[str, Any] = {
         "namespace": namespace,
         "log_to_driver": debug,  # the actors' own output, such as vLLM's log
@@ -168,18 +159,15 @@ def connect(
             log.info("cluster.dashboard_port has no effect, because the cluster is running already")
         if not paths.is_in_job():
             options["runtime_env"] = _build_code_environment()
-    elif server_cluster:
-        address = server_cluster.address
-        options["address"] = address
     else:
         _warn_of_running_head()
         if settings.dashboard_port:
             check_port_free(settings.dashboard_port)
             options["dashboard_port"] = settings.dashboard_port
 
-    if joins_running_cluster or server_cluster:
+    if joins_running_cluster:
         context = _init(options, address or "the job's own cluster")
-        origin = "using the running cluster" if joins_running_cluster else "shared by the steps"
+        origin = "using the running cluster"
     else:
         context = _start_local(options)
         origin = "started here"
@@ -189,11 +177,8 @@ def connect(
         dashboard = f"http://{context.dashboard_url}" if context.dashboard_url else None
         log.info("Ray: %s; dashboard: %s", origin, dashboard or "none")
         with translate_ray_errors():
-            if server_cluster:
-                yield replace(server_cluster, engine_server=engine_server)
-            else:
-                head = ray.get_runtime_context().gcs_address
-                yield Cluster(namespace, head, dashboard, list_settled_nodes(), can_grow=joins_running_cluster)
+            head = ray.get_runtime_context().gcs_address
+            yield Cluster(namespace, head, dashboard, list_settled_nodes(), can_grow=joins_running_cluster)
     except (asyncio.CancelledError, KeyboardInterrupt, Terminated):
         raise  # skip the slow shutdown: the leash kills a local Ray, and a cluster removes a dead driver's actors
     except BaseException:
@@ -244,8 +229,7 @@ def _start_local(options: dict[str, Any]) -> Any:
         leash_name = leash.make_token()
         os.environ[leash_name] = "1"
         session_folder = sockets.make_socket_folder(*sockets.RAY_SOCKET_FOLDER)
-        # A step of `improve` holds Ray's log files open, and must not be killed for that.
-        leash.kill_at_exit(leash_name, folders=(session_folder,), spared=ADDRESS_VARIABLE)
+        leash.kill_at_exit(leash_name, folders=(session_folder,))
         agent_ports = sockets.find_free_ports(len(ray_internals.AGENT_PORTS))
 
         started_at = time.monotonic()
@@ -284,17 +268,12 @@ def _build_code_environment() -> dict[str, Any]:
     return {"py_modules": [str(folder)], "excludes": CACHE_PATTERNS}
 
 
-def list_settled_nodes(known: Node | None = None) -> tuple[Node, ...]:
-    """List the living nodes, after waiting briefly for the resources of actors that have just ended.
-
-    Args:
-        known: a node to return as given, instead of with the free resources that Ray reports for it now.
-    """
+def list_settled_nodes() -> tuple[Node, ...]:
+    """List the living nodes, after waiting briefly for the resources of actors that have just ended."""
     deadline = time.monotonic() + SETTLE_TIMEOUT_S
     while True:
-        nodes = tuple(known if known and node.id == known.id else node for node in list_nodes())
-        others = [node for node in nodes if node is not known]
-        is_settling = any(node.free_cpus < node.cpus or node.taken_gpus for node in others)
+        nodes = list_nodes()
+        is_settling = any(node.free_cpus < node.cpus or node.taken_gpus for node in nodes)
         if not is_settling or time.monotonic() >= deadline:
             return nodes
         time.sleep(0.2)

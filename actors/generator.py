@@ -80,13 +80,6 @@ class GeneratorActor(BatchedSampling):
             await self._engine.start()
         self._activity = "idle"
 
-    async def reset(self) -> None:
-        """Go back to the base model and reset the counters, for the next step of a longer command."""
-        await self.unload_adapter()
-        self._generated = 0
-        self._tokens = 0
-        self._clock = BusyClock()
-
     async def _generate(self, request: SampleRequest) -> Sample:
         self._running += 1
         self._activity = format_call_name("generate", request.id, request.cycle)
@@ -203,7 +196,6 @@ class RayGenerator:
     Args:
         place: Ray's options for the node, CPUs and GPUs.
         env: environment variables that must be set before torch is imported.
-        is_kept: the actor belongs to the engine server, and keeps running after `close`.
     """
 
     def __init__(
@@ -212,11 +204,9 @@ class RayGenerator:
         place: dict[str, Any],
         env: Mapping[str, str],
         number: int = 0,
-        is_kept: bool = False,
     ) -> None:
         self.name = f"generator-{number}"
         self._sleep_mode = settings.sleep_mode
-        self._is_kept = is_kept
         self._cycle = 0
         self._adapter_id = 0  # the base model
 
@@ -228,10 +218,7 @@ class RayGenerator:
             "max_concurrency": 10_000,  # one call per prompt in flight; the driver limits their number
             "runtime_env": {"env_vars": variables},
         }
-        if is_kept:
-            self._actor: Any = ray.get_actor(self.name)
-        else:
-            self._actor = ray.remote(GeneratorActor).options(**options).remote(settings, leash_name, self.name)
+        self._actor: Any = ray.remote(GeneratorActor).options(**options).remote(settings, leash_name, self.name)
         self._batcher = RequestBatcher(self._actor, self.name)
 
     async def _call(self, method: str, call: str, *arguments: Any) -> Any:
@@ -299,7 +286,4 @@ class RayGenerator:
         return await self._call("status", "status")
 
     async def close(self) -> None:
-        await self._call("reset" if self._is_kept else "close", "close")
-
-    def kill(self) -> None:
-        ray.kill(self._actor)
+        await self._call("close", "close")

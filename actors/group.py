@@ -12,14 +12,12 @@ from pathlib import Path
 from haloforge.actors.base_models import ensure_base_model
 from haloforge.actors.cluster import Cluster, Node, pin_to_node
 from haloforge.actors.engine_group import EngineGroup
-from haloforge.actors.engine_server import EngineOrder
 from haloforge.actors.generator import RayGenerator
 from haloforge.actors.joining_nodes import admit_joining_nodes
 from haloforge.actors.planning import ClusterPlan
 from haloforge.actors.pool import VerifierPool
 from haloforge.actors.trainer import RayTrainer
 from haloforge.core.errors import BadInput
-from haloforge.core.fingerprints import fingerprint
 from haloforge.engine.settings import EngineSettings, serves_adapters
 from haloforge.engine.sync_check import check_tensors
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
@@ -28,18 +26,12 @@ from haloforge.hardware.devices import GIB, NO_GPU_ENVIRONMENT
 from haloforge.hardware.needs import TRAINER_RUNTIME_BYTES
 from haloforge.hardware.sizing import compute_step_tokens
 from haloforge.model.checkpoint import StartPoint
-from haloforge.model.metadata import read_adapter_shape, read_context_length
+from haloforge.model.metadata import read_adapter_shape
 from haloforge.progress.terminal import is_debug_on
 from haloforge.run.objectives import find_objective
 from haloforge.trainer.settings import build_raft_update, build_trainer_settings
 
 log = logging.getLogger("haloforge")
-
-KEPT_ENGINE_TOKENS = 4096
-"""The sequence limit of an engine kept between steps is raised to at most this many tokens.
-
-Beyond it, some models change their position encoding.
-"""
 
 
 @dataclass(frozen=True)
@@ -55,7 +47,7 @@ async def start_actors(cluster: Cluster, start: StartPoint, plan: ClusterPlan) -
     nodes = {plan.trainer, *dict(plan.engines)}
     bases = {node: await ensure_base_model(cluster, node, start.base_dir) for node in nodes}
     actors = ActorGroup(
-        generator=_create_generators(cluster, start, plan, bases),
+        generator=_create_generators(start, plan, bases),
         verifier=create_verifier_pool(plan),
         trainer=create_trainer(start, plan, bases[plan.trainer]),
     )
@@ -84,9 +76,7 @@ async def start_sampling_actors(
 ) -> AsyncIterator[tuple[RayGenerator, VerifierPool]]:
     """Start a generator that serves the starting model, and the verifiers, but no trainer."""
     base = await ensure_base_model(cluster, plan.generator, start.base_dir)
-    order = order_engine(start, plan, base)
-    keep_running = order.settings.lora or not start.adapter_dir
-    generator = obtain_generator(cluster, start, plan, order, keep_running)
+    generator = create_generator(start, plan, base)
     verifiers = create_verifier_pool(plan)
 
     await asyncio.gather(generator.start(), verifiers.start())
@@ -99,62 +89,27 @@ async def start_sampling_actors(
     await generator.close()
 
 
-def _create_generators(cluster: Cluster, start: StartPoint, plan: ClusterPlan, bases: dict[Node, str]) -> EngineGroup:
+def _create_generators(start: StartPoint, plan: ClusterPlan, bases: dict[Node, str]) -> EngineGroup:
     """Create a generator for each planned engine. `bases` has the path of the base model on each node."""
-    orders = [order_engine(start, plan, bases[node], number) for number, (node, _) in enumerate(plan.engines)]
-
-    # On a GPU, an engine that runs beside a trainer gets less memory than one that only evaluates, so it is not kept.
-    keep_running = plan.gpus.mode == "cpu" and not sync_restarts_engine(start, plan)
-    first = obtain_generator(cluster, start, plan, orders[0], keep_running)
-    others = [order.create_generator(number) for number, order in enumerate(orders[1:], start=1)]
-    return EngineGroup([first, *others])
+    return EngineGroup(
+        [create_generator(start, plan, bases[node], number) for number, (node, _) in enumerate(plan.engines)]
+    )
 
 
 def _admit_joining_nodes(cluster: Cluster, plan: ClusterPlan, pool: VerifierPool) -> AbstractAsyncContextManager[None]:
     return admit_joining_nodes(cluster, pool, plan.languages, plan.config.verifiers.count, plan.tasks)
 
 
-def order_engine(start: StartPoint, plan: ClusterPlan, base: str, number: int = 0) -> EngineOrder:
-    """Describe engine `number`. `base` is the path of the base model on that engine's node."""
+def create_generator(start: StartPoint, plan: ClusterPlan, base: str, number: int = 0) -> RayGenerator:
+    """Create the actor of engine `number`. `base` is the path of the base model on that engine's node."""
     node, gpus = plan.engines[number]
     threads = [plan.cpus.generator_threads, *plan.cpus.extra_threads][number]
     cpus = threads * plan.cpus.share if number == 0 else 0
 
     settings = build_engine_settings(start, replace(plan, gpus=gpus))
     settings = replace(settings, model_dir=base, threads=threads)
-    return EngineOrder(settings, node, cpus, gpus.engine_gpus, build_actor_environment(plan, gpus))
-
-
-def obtain_generator(
-    cluster: Cluster, start: StartPoint, plan: ClusterPlan, order: EngineOrder, keep_running: bool
-) -> RayGenerator:
-    """Return the first generator. With `keep_running`, the engine server keeps the engine, if there is a server."""
-    if cluster.engine_server is None:
-        return order.create_generator()
-    if not keep_running:
-        cluster.engine_server.call("release_engine")
-        return order.create_generator()
-
-    longer_settings = allow_longer_sequences(order.settings, plan, read_context_length(start.base_dir))
-    order_with_weights = replace(order, weights=fingerprint(start.base_dir))
-    was_running = cluster.engine_server.call("provide_engine", order_with_weights, longer_settings)
-    if was_running:
-        log.info("the engine is running already")
-    return order.create_generator(is_kept=True)
-
-
-def allow_longer_sequences(settings: EngineSettings, plan: ClusterPlan, context: int | None) -> EngineSettings:
-    """Raise `max_model_len` for the longer prompts of later steps, as far as the planned KV cache allows."""
-    generation = plan.config.generation
-    is_sized_by_user = generation.max_model_len or generation.kv_cache_gib or generation.max_num_batched_tokens
-    if is_sized_by_user:
-        return settings
-
-    usual_length = settings.max_model_len
-    samples = plan.gpus.samples or settings.max_num_seqs
-    cached_tokens = usual_length * (samples // 2)
-    longer_length = min(KEPT_ENGINE_TOKENS, cached_tokens, context or usual_length)
-    return replace(settings, max_model_len=max(usual_length, longer_length), usual_model_len=usual_length)
+    place = {**pin_to_node(node), "num_cpus": cpus, "num_gpus": gpus.engine_gpus}
+    return RayGenerator(settings, place, build_actor_environment(plan, gpus), number)
 
 
 def takes_adapters(start: StartPoint, plan: ClusterPlan) -> bool:

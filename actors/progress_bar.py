@@ -40,9 +40,9 @@ class ProgressActor:
 def show_progress_bar(cluster: Cluster, cycles: int | None) -> Iterator[Callable[[float], None]]:
     """Yield a function that takes the share of the run that is done.
 
-    The bar is left as it is with --debug, and in a step of a longer command, where the engine server owns the engine.
+    The bar is left as it is with --debug.
     """
-    if is_debug_on() or cluster.engine_server:
+    if is_debug_on():
         yield lambda share: None
         return
 

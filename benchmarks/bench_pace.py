@@ -24,7 +24,6 @@ from benchmarks.machine import machine
 from benchmarks.pace import our_job
 from benchmarks.pace.timeline import Checkpoint, read_timeline
 from haloforge.core.cpus import count_cpus
-from haloforge.processes.engine_link import offer_engine_server
 from haloforge.processes.tuning import THREAD_WAITING, preload_jemalloc
 
 MODEL = "ibm-granite/granite-4.0-350m"
@@ -89,18 +88,16 @@ class Race(Study):
         return Point(checkpoint, self.score(f"{folder.name}-{checkpoint.name}", folder / checkpoint.name))
 
     def score_curve(self, folder: Path) -> list[Point]:
-        with offer_engine_server():
-            return [self.score_checkpoint(folder, checkpoint) for checkpoint in read_timeline(folder)]
+        return [self.score_checkpoint(folder, checkpoint) for checkpoint in read_timeline(folder)]
 
     def try_rates(self) -> dict[str, Point]:
         """Return where each rate stands after its trial."""
         folders = {rate: self.train_trl(rate, TRIAL_MINUTES) for rate in RATES}
 
         trials = {}
-        with offer_engine_server():
-            for rate, folder in folders.items():
-                last = next(saved for saved in read_timeline(folder) if saved.minutes >= TRIAL_MINUTES)
-                trials[rate] = self.score_checkpoint(folder, last)
+        for rate, folder in folders.items():
+            last = next(saved for saved in read_timeline(folder) if saved.minutes >= TRIAL_MINUTES)
+            trials[rate] = self.score_checkpoint(folder, last)
         return trials
 
 

@@ -215,7 +215,7 @@ def test_the_folder_of_improve_has_no_key_and_its_steps_get_all_of_them():
     request = {"source": "tasks.jsonl", **typed}
     folder.create(request, typed)
     (folder.run / "cycle_1_final").mkdir(parents=True)
-    assert folder.load_settings(request).verifier.args == SETTINGS["verifier"]["args"]
+    assert folder.resume(request).verifier.args == SETTINGS["verifier"]["args"]
     assert find_leaks() == []
 
 

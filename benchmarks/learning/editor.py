@@ -17,9 +17,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from benchmarks.learning.studies import Scores, format_gain, format_rate, print_table, read_greedy_scores
+from benchmarks.learning.studies import Scores, format_gain, format_rate, print_table, read_greedy_scores, run_command
 from haloforge import config as schema
-from haloforge.benchmark.steps import Steps
 from haloforge.config import RaftConfig
 from haloforge.core.files import RowFile
 from haloforge.core.gaps import GAP_KIND
@@ -33,7 +32,6 @@ from haloforge.data.mining.trials import Trials
 from haloforge.data.splitting import ShownCode
 from haloforge.generators.runtimes import PARALLEL_REQUESTS, start_llama_server
 from haloforge.improve.folder import REQUEST_FILE, ImproveFolder
-from haloforge.improve.harm import Choice
 from haloforge.judge import sandbox
 from haloforge.judge.judge import Judge
 from haloforge.judge.kinds.project.stored import write_project
@@ -41,6 +39,7 @@ from haloforge.judge.kinds.project.suites import SuitePool
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.model.metadata import read_json_object
 from haloforge.progress.stages import ListenerGroup
+from haloforge.run.folders.run import RunFolder
 
 START = "starting model"
 MAX_GAPS, PROMPT_TOKENS, MAX_REQUEST_TOKENS = 100, 400, 1024
@@ -86,15 +85,15 @@ def write_gaps(improved: ImproveFolder, folder: Path) -> Path:
 
 def export_file(model: str | Path, output: Path) -> Path:
     if not (output / "Modelfile").exists():
-        Steps().run("export", "export", model, "--format=gguf", "--quantize=q8_0", "--no-check", "--output", output)
+        run_command("export", model, "--format=gguf", "--quantize=q8_0", "--no-check", "--output", output)
     return next(output.glob("*.gguf"))
 
 
 def find_model_and_file(improved: ImproveFolder, folder: Path) -> tuple[Path, Path]:
     """Return the model that `improve` chose and its file. Where it chose none, export its last cycle."""
-    if model := Choice(**read_json_object(improved.choice)["choice"]).locate_model(improved):
-        return model, next(improved.export.glob("*.gguf"))
-    last = improved.list_cycles()[-1]
+    if (choice := improved.read_choice()) and choice.model:
+        return improved.path / choice.model, next(improved.export.glob("*.gguf"))
+    last = RunFolder(improved.run).list_models()[-1]
     return last, export_file(last, folder / f"{find_project(improved).name}-last")
 
 
@@ -109,7 +108,7 @@ def measure_gaps(file: Path, gaps: Path, result: Path) -> Scores:
             "--form=infill",
             f"--at-once={PARALLEL_REQUESTS}",
         )
-        Steps().run(f"measure {result.stem}", "benchmark", "run", "--prompts", gaps, *served, "--output", result)
+        run_command("benchmark", "run", "--prompts", gaps, *served, "--output", result)
     return read_greedy_scores(result)
 
 
@@ -124,7 +123,7 @@ def measure_humaneval(model: str | Path, result: Path) -> Scores:
             "0",
             *(f"--set=generation.{setting}" for setting in HUMANEVAL_SETTINGS),
         )
-        Steps().run(f"measure {result.stem}", "benchmark", "eval", *tasks, *asking, "--output", result)
+        run_command("benchmark", "eval", *tasks, *asking, "--output", result)
     return read_greedy_scores(result)
 
 

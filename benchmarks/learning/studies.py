@@ -5,14 +5,18 @@ A study prints each command as you would type it, and goes on after an interrupt
 
 from __future__ import annotations
 
+import json
 import os
+import shlex
+import time
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from haloforge.benchmark.results import read_result
-from haloforge.benchmark.steps import Steps
 from haloforge.data.files import read_all_rows
 from haloforge.judge.importers.sources.files import Row
+from haloforge.model.metadata import read_json_object
+from haloforge.processes.children import HALOFORGE, run_child
 from haloforge.run.reports.tables import format_share
 from haloforge.stats.comparison import compare_outcomes
 from haloforge.stats.interval import estimate_mean
@@ -31,11 +35,29 @@ def read_public_set(name: str, suffix: str = ".jsonl") -> list[Row]:
     return read_all_rows(Path(folder, name + suffix))
 
 
-class Study(Steps):
+def run_command(*arguments: str | Path) -> None:
+    """Run `haloforge ARGUMENTS`, and end the study if that fails."""
+    words = [*map(str, arguments)]
+    print(f"\n$ haloforge {shlex.join(words)}", flush=True)
+    if exit_code := run_child([*HALOFORGE, *words]):
+        raise SystemExit(exit_code)
+
+
+class Study:
     def __init__(self, folder: Path) -> None:
         folder.mkdir(parents=True, exist_ok=True)
-        super().__init__(folder)
         self.folder = folder
+        self._file = folder / "steps.json"
+        self.seconds: dict[str, float] = read_json_object(self._file)
+        """The duration of each finished step, by name."""
+
+    def run(self, name: str, *arguments: str | Path) -> None:
+        """Run `haloforge ARGUMENTS`, unless the step of this name is done."""
+        if name not in self.seconds:
+            start_time = time.monotonic()
+            run_command(*arguments)
+            self.seconds[name] = round(time.monotonic() - start_time, 1)
+            self._file.write_text(json.dumps(self.seconds, indent=1) + "\n")
 
     def measure(self, name: str, *options: str | Path) -> Path:
         """The result file of `benchmark run`."""

@@ -22,12 +22,12 @@ from haloforge.api.arguments import (
     name_model,
     name_tasks,
 )
-from haloforge.api.child import call_in_child
 from haloforge.api.jobs import Result
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.deadline import parse_deadline
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.jobs.child import call_in_child
 
 __all__ = ["Result", "evaluate_model", "export_model", "train_raft", "train_sft"]
 

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
 from haloforge import config as schema
-from haloforge.benchmark import comparing
-from haloforge.benchmark.definition import require_own_result
-from haloforge.benchmark.experiment import AFTER, BEFORE, Experiment, list_cycle_models
-from haloforge.benchmark.results import Result, read_result
-from haloforge.benchmark.steps import Steps
-from haloforge.config.idle import is_for_training
+from haloforge.benchmark import comparing, job
+from haloforge.benchmark.definition import Benchmark, require_own_result
+from haloforge.benchmark.figures import choose_ks
+from haloforge.benchmark.results import Result, format_result, read_result
+from haloforge.config import RaftConfig, ResolvedConfig
 from haloforge.core.ownership import has_mark, require_own_file
+from haloforge.core.paths import format_path
+from haloforge.data.grouping import take_with_groups
+from haloforge.jobs import raft
+from haloforge.jobs.child import call_in_child
+from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks_for
+from haloforge.jobs.preparation.tools import use_environment_reward
+from haloforge.judge.importers.sources.sources import name_source
 from haloforge.model.metadata import read_json_object
-from haloforge.run.folders.output import OutputFolder, resolve_config
+from haloforge.progress.terminal import show
+from haloforge.run.folders.output import OutputFolder
 from haloforge.run.folders.run import RunFolder
 
 MODEL_SUITES = {
@@ -27,6 +33,8 @@ MODEL_SUITES = {
 SUMMARY_FIGURES = ("tasks", "greedy", "greedy_ci", "pass_rate", "pass_at_k", "pass_at_k_ci", "intervals")
 SUMMARY_FILE = "summary.json"
 RUN_FOLDER = "raft"
+BEFORE = "before"
+AFTER = "after"
 
 
 def require_own_outputs(top: Path, model_folders: Iterable[Path]) -> None:
@@ -52,57 +60,38 @@ def measure_before_and_after(
     cycles: int,
     samples: int,
     config: str | None = None,
-    overrides: Sequence[str] = (),
+    overrides: Mapping[str, Any],
     quiet: bool = False,
-    debug: bool = False,
 ) -> dict[str, Any]:
     """Return the metrics before RAFT and after its last cycle, and their difference.
 
-    A second call skips no step: each command resumes by itself, and so notices changed settings.
+    Each job has a process of its own, which frees its memory. A second call skips none: each resumes by itself, and so
+    notices changed settings.
 
     Args:
-        overrides: the values of `--set`.
+        overrides: the values of `--set`, by dotted key.
     """
     run = folder / RUN_FOLDER
-    input_settings = {"model.name": model, "prompts": prompts, "evaluation.prompts": held_out}
-    settings = {**input_settings, "raft.num_cycles": cycles, "output_dir": str(run)}
-    # Validate RAFT's settings now, not after the first evaluation.
-    resolve_config(schema.RaftConfig, config, dict(map(schema.parse_setting, overrides)) | settings)
+    inputs = {"model.name": model, "prompts": prompts, "evaluation.prompts": held_out}
+    # RAFT's settings are validated now, not after the first evaluation.
+    resolved = raft.resolve_config(config, {**overrides, **inputs, "raft.num_cycles": cycles, "output_dir": str(run)})
+    layers = [schema.read_layer(schema.find_config(config))] if config else []
+    settings = schema.resolve(RaftConfig, [*layers, schema.ConfigLayer("command line", overrides)]).config
 
-    common_options = ["--config", config] if config else []
-    if quiet:
-        common_options.append("--quiet")
-    if debug:
-        common_options.append("--debug")
+    def measure(measured_model: str, file: Path, fresh: bool = False) -> Result:
+        arguments = (settings, held_out, prompts, samples, measured_model, file, fresh, quiet)
+        return call_in_child(_measure, *arguments, quiet=quiet)
 
-    key_by_option = {}
-    for override in overrides:
-        key, _ = schema.parse_setting(override)
-        if key not in settings:
-            key_by_option[f"--set={override}"] = key
-    benchmark_options = [option for option, key in key_by_option.items() if not is_for_training(key)]
-
-    options = (*common_options, *benchmark_options, "--samples", str(samples))
-    experiment = Experiment(folder, Steps(quiet=quiet), held_out, options, training=prompts)
-    experiment.measure_held_out(BEFORE, "--model", model)
-
-    held_out_option = f"--set=evaluation.prompts={json.dumps(held_out, ensure_ascii=False)}"
-    input_options = ("--model", model, "--prompts", prompts, held_out_option)
-    experiment.train(*common_options, *key_by_option, *input_options, f"--cycles={cycles}", "--output", run)
-
-    if (run / "final_model").exists():
-        # Evaluate the last cycle, even if validation selected an earlier checkpoint.
-        last_model = list_cycle_models(run)[-1]
-        result_file = folder / f"{AFTER}.json"
-        is_outdated = result_file.exists() and Path(read_result(result_file)["model_path"]).name != last_model.name
-        fresh = ["--fresh"] if is_outdated else []
-        experiment.measure_held_out(AFTER, "--model", last_model, *fresh)
-
-    before = experiment.read(BEFORE)
-    after = experiment.read(AFTER)
-    assert before is not None
-    if after is None:
+    before = measure(model, folder / f"{BEFORE}.json")
+    call_in_child(_train, resolved, quiet, quiet=quiet)
+    if not (run / "final_model").exists():
         return {BEFORE: _select_figures(before), AFTER: None, "difference": "nothing could be trained on"}
+
+    # Evaluate the last cycle, even if validation selected an earlier checkpoint.
+    last_model = RunFolder(run).list_models()[-1]
+    result_file = folder / f"{AFTER}.json"
+    is_outdated = result_file.exists() and Path(read_result(result_file)["model_path"]).name != last_model.name
+    after = measure(str(last_model), result_file, fresh=is_outdated)
 
     difference = comparing.format_difference(before, after, (BEFORE, AFTER))
     run_folder = RunFolder.read(run)
@@ -110,6 +99,25 @@ def measure_before_and_after(
         sft_epochs = len(run_folder.reference_cycles)
         difference.append(f"cycles 1 to {sft_epochs} were SFT epochs on the reference solutions, not RAFT")
     return {BEFORE: _select_figures(before), AFTER: _select_figures(after), "difference": difference}
+
+
+def _measure(
+    config: RaftConfig, held_out: str, training: str, samples: int, model: str, file: Path, fresh: bool, quiet: bool
+) -> Result:
+    config = use_environment_reward(config)
+    bad_rows = make_bad_rows(config)
+    # As in a run, the training tasks help to find which of the measured tasks are related.
+    related = read_tasks_for(config, training, bad=make_bad_rows(config)).values()
+    tasks, groups = take_with_groups(read_tasks_for(config, held_out, bad=bad_rows).values(), None, related)
+
+    benchmark = Benchmark(config, name_source(held_out), tasks, file, samples, choose_ks(None, samples), groups=groups)
+    result = job.measure_model(benchmark.without_bad_rows(bad_rows), model, fresh, quiet)
+    show(*format_result(result, format_path(file)))
+    return result
+
+
+def _train(resolved: ResolvedConfig[RaftConfig], quiet: bool) -> None:
+    raft.run_job(resolved, quiet=quiet)
 
 
 def _select_figures(result: Result) -> dict[str, Any]:

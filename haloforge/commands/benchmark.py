@@ -257,12 +257,12 @@ def full(
         require_own_outputs,
         write_summary,
     )
-    from haloforge.processes.engine_link import offer_engine_server
 
-    with exit_on_error(debug, quiet), offer_engine_server():
+    with exit_on_error(debug, quiet):
         if (model is None) == (suite is None):
             raise BadInput("name a model with --model, or several with --suite")
-        for key in collect_settings({}, set_):
+        overrides = collect_settings({}, set_)
+        for key in overrides:
             if key in OPTIONS_OF_FULL:
                 raise BadInput(f"--set {key} would have no effect here; use {OPTIONS_OF_FULL[key]}")
 
@@ -280,9 +280,8 @@ def full(
                 cycles=cycles,
                 samples=samples,
                 config=config,
-                overrides=set_ or (),
+                overrides=overrides,
                 quiet=quiet,
-                debug=debug,
             )
             write_summary(root, summary)
             difference = summary[name]["difference"]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -17,6 +17,9 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.hardware.packages import require_packages
 from haloforge.progress.terminal import exit_on_error, show
+
+if TYPE_CHECKING:
+    from haloforge.improve.request import TeacherRequest
 
 
 def improve(
@@ -51,7 +54,7 @@ def improve(
     """Make tasks, evaluate the base model, train with SFT and RAFT until the deadline, evaluate again, and export.
 
     Training on a project is experimental: it has shown no gain so far (docs/results/learning.md#a-real-project).
-    Each step is printed as you would type it. The same command resumes.
+    The same command resumes.
     """
     with exit_on_error(debug):
         shown_database = choose_database(database, tables, no_values)
@@ -60,10 +63,10 @@ def improve(
             raise BadInput("say when it must be done: --until 07:00, or --hours 8")
         require_packages("ray", "torch", "vllm")
         from haloforge.data.mining.kinds import parse_kinds
+        from haloforge.improve import pipeline
         from haloforge.improve.folder import ImproveFolder
-        from haloforge.improve.history import warn_of_new_tasks
-        from haloforge.improve.pipeline import Pipeline
-        from haloforge.improve.tasks import is_project
+        from haloforge.improve.request import ProjectTests, Request
+        from haloforge.improve.tasks import is_project, warn_of_new_tasks
         from haloforge.jobs.preparation.tasks import find_task_file
         from haloforge.judge.importers.sources.sources import is_hub_name, name_source, pin_commit
 
@@ -71,19 +74,11 @@ def improve(
         has_project = local_path is not None and is_project(local_path)
         overrides = collect_settings({"model.name": model}, set_)
         default_folder = paths.home() / "improved" / name_source(str(local_path or source))
-        folder = paths.resolve_output(output) if output else default_folder
+        folder = ImproveFolder(paths.resolve_output(output) if output else default_folder)
 
-        flags = [("--python", python), ("--test-command", test_command)]
-        flags += [("--env", variable) for variable in env or ()]
-        mining_options: list[str] = []
-        for flag, value in flags:
-            if value:
-                mining_options += [flag, value]
-
-        if mining_options and not has_project:
-            raise BadInput(
-                f"{mining_options[0]} is for the tests of a project, and {source} is a file of tasks; leave it out"
-            )
+        for flag, value in (("--python", python), ("--test-command", test_command), ("--env", env)):
+            if value and not has_project:
+                raise BadInput(f"{flag} is for the tests of a project, and {source} is a file of tasks; leave it out")
         if kinds and not has_project:
             raise BadInput(f"--kinds is for a project, and {source} is a file of tasks; leave it out")
         chosen_kinds = parse_kinds(kinds) if kinds else ()
@@ -91,22 +86,20 @@ def improve(
             raise BadInput(f"--database is for a file of questions and queries, and {source} is a folder")
         if teacher and overrides.get("raft.references") is False:
             raise BadInput("a teacher's answers are trained on as references: leave out raft.references, or --teacher")
-        teacher_options = _check_teacher(teacher, backend, url, price, max_cost, max_tokens)
+        teacher_request = _check_teacher(teacher, backend, url, price, max_cost, max_tokens)
 
-        with ImproveFolder(folder).hold():
-            pipeline = Pipeline(
-                local_path or pin_commit(source, ImproveFolder(folder).read_source_name()),
-                folder,
+        with folder.hold():
+            request = Request(
+                local_path or pin_commit(source, folder.read_request().get("source")),
                 overrides,
-                deadline,
-                mining=mining_options,
-                teacher=teacher_options,
-                database=shown_database,
-                kinds=chosen_kinds,
+                ProjectTests(python, test_command, env or []),
+                chosen_kinds,
+                shown_database,
+                teacher_request,
             )
-            show("", pipeline.improve())
+            show("", pipeline.improve(request, folder, deadline))
         if local_path and not has_project:
-            warn_of_new_tasks(local_path, ImproveFolder(folder), sys.argv[1:])
+            warn_of_new_tasks(local_path, folder, sys.argv[1:])
 
 
 def _check_teacher(
@@ -116,20 +109,20 @@ def _check_teacher(
     price: str | None,
     max_cost: float | None,
     max_tokens: int | None,
-) -> list[str]:
-    """Validate the teacher's flags now rather than hours later, and return them as options for `data answer`."""
+) -> TeacherRequest | None:
+    """Validate the teacher's flags now rather than hours later."""
     from haloforge.data.generating.backends import TokenBudget, parse_price
     from haloforge.data.generating.teacher import find_teacher
+    from haloforge.improve.request import TeacherRequest
 
     flags = {"--backend": backend, "--url": url, "--price": price, "--max-cost": max_cost, "--max-tokens": max_tokens}
-    options = {flag: str(value) for flag, value in flags.items() if value is not None}
     if model is None:
-        if options:
-            raise BadInput(f"{next(iter(options))} is for a teacher: name one with --teacher, or leave it out")
-        return []
+        for flag, value in flags.items():
+            if value is not None:
+                raise BadInput(f"{flag} is for a teacher: name one with --teacher, or leave it out")
+        return None
 
-    # `find_teacher` and `TokenBudget` are called only because they raise BadInput for invalid values.
-    options = {"--model": model, "--backend": "openai" if url else "local", **options}
-    find_teacher(options["--backend"], model, url)
-    TokenBudget(price=parse_price(price), max_cost=max_cost)
-    return [word for pair in options.items() for word in pair]
+    backend = backend or ("openai" if url else "local")
+    find_teacher(backend, model, url)  # called only because it raises BadInput for invalid values
+    budget = TokenBudget(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens)
+    return TeacherRequest(model, backend, url, budget)

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import threading
-from collections.abc import Callable
-from concurrent.futures import Future
 from functools import partial
 from typing import Annotated
 
@@ -16,8 +12,7 @@ from haloforge.core import paths
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
 from haloforge.core.records import PROMPT_TOKENS, REFERENCE_CPU_S
-from haloforge.progress.listeners import show_progress
-from haloforge.progress.stages import ListenerGroup
+from haloforge.progress.listeners import work_with_progress
 from haloforge.progress.terminal import exit_on_error, show
 
 Python = Annotated[
@@ -68,20 +63,4 @@ def mine(
         work = partial(
             mine_project, project_path, output_file, options, limit, workers, kinds=parse_kinds(kinds), is_easy=easy
         )
-        show(*asyncio.run(_work_in_thread(work)))
-
-
-async def _work_in_thread(work: Callable[[ListenerGroup], list[str]]) -> list[str]:
-    """Run `work` in a daemon thread and show its progress, so that Ctrl-C need not wait for a test or a compiler."""
-    result = Future[list[str]]()
-
-    def run() -> None:
-        result.set_running_or_notify_cancel()
-        try:
-            result.set_result(work(listeners))
-        except BaseException as e:  # re-raised in the awaiting coroutine
-            result.set_exception(e)
-
-    async with show_progress() as listeners:
-        threading.Thread(target=run, daemon=True).start()
-        return await asyncio.wrap_future(result)
+        show(*work_with_progress(work))

@@ -44,7 +44,11 @@ def list_training_rules(config: RaftConfig | SftConfig) -> list[Rule]:
         (config.method != "sparse", "sparse", method),
         (config.qlora.bits == 8, "qlora.quant_type qlora.double_quant", "with qlora.bits: 8"),
         (not config.sparse.use_rigl, "sparse.mask_update_interval sparse.mask_update_fraction", "without use_rigl"),
-        (not config.replay.file, "replay.share", "without replay.file"),
+        (
+            not (config.replay.file or getattr(config.replay, "own_answers", False)),
+            "replay.share",
+            "without replay.file",
+        ),
         (
             not config.early_stopping.enabled,
             "early_stopping.patience early_stopping.min_delta",

@@ -19,6 +19,7 @@ from haloforge.config.blocks import (
     NotNegative,
     OptimizerBlock,
     Positive,
+    ReplayBlock,
     RootBlock,
     Seed,
     Share,
@@ -52,6 +53,9 @@ class RaftBlock(Block):
     """Starts with up to three SFT epochs on the tasks' reference solutions, which are kept if they help on the
     validation set (docs/concepts/raft.md#references-first). auto: on, except with an initial adapter, in a demo, or if
     the model writes reasoning traces and the solutions do not."""
+    min_references: Positive = 32
+    """With fewer references there are no SFT epochs, unless a validation set is named: they could hardly show a gain on
+    validation tasks that were drawn from the whole file."""
     teacher_answers: str | None = None
     """A file that `haloforge data answer` wrote. Its answers are used as reference solutions, also with an initial
     adapter."""
@@ -350,6 +354,11 @@ class EpisodesBlock(Block):
         return bool(self.tools or self.environment)
 
 
+class RaftReplayBlock(ReplayBlock):
+    own_answers: bool = False
+    """Without `file`, the starting model answers up to 120 built-in tasks, and its right answers are replayed."""
+
+
 class EvaluationBlock(Block):
     prompts: str | dict[str, str] | None = None
     """Held-out tasks: a file, or a mapping of set names to files. A set named `validation` selects the checkpoint; all
@@ -370,6 +379,12 @@ class EvaluationBlock(Block):
     fixed and time allows. The starting model and the selected checkpoint are always evaluated."""
     base_temperatures: tuple[NotNegative, ...] = ()
     """Additional temperatures at which the starting model is evaluated."""
+    functions: Positive | None = None
+    """Splits mined tasks as `data split --functions` does: the test set is spread over up to this many functions, and
+    no task is held out whose answer a training prompt shows."""
+    forgetting: bool = False
+    """Measures the starting model and the selected checkpoint on up to 40 built-in general tasks. An adapter that has
+    lost that skill is tried at 75% and 50% of its strength (docs/guides/training.md#replay)."""
 
 
 class RaftEarlyStoppingBlock(Block):
@@ -433,6 +448,7 @@ class RaftConfig(RootBlock):
     raft: RaftBlock = RaftBlock()
     generation: GenerationBlock = GenerationBlock()
     training: TrainingBlock = TrainingBlock()
+    replay: RaftReplayBlock = RaftReplayBlock()
     hardware: HardwareBlock = HardwareBlock()
     verifier: VerifierBlock = VerifierBlock()
     episodes: EpisodesBlock = EpisodesBlock()

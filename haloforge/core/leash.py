@@ -23,8 +23,8 @@ VARIABLE_PREFIX = "HALOFORGE_LEASH_"
 # The watcher's source. `_watch` runs it with `python -c`.
 _WATCH = r"""
 import ctypes, os, select, shutil, signal, sys, time
-owner, name, grace, folders = int(sys.argv[1]), sys.argv[2].encode(), float(sys.argv[3]), sys.argv[6:]
-at_once, spared = sys.argv[4] == "at once", sys.argv[5].encode()
+owner, name, grace, folders = int(sys.argv[1]), sys.argv[2].encode(), float(sys.argv[3]), sys.argv[5:]
+at_once = sys.argv[4] == "at once"
 began, shared = time.time(), set()
 if os.fork():  # no child of the owner: Ray's workers kill their children when they end
     os._exit(0)
@@ -40,8 +40,6 @@ def ours(pid):
         environment = f.read()
     if name in environment:
         return True
-    if spared and spared + b"=" in environment:
-        return False
     # A process that rewrites its title writes over its environment too: then what it has open tells.
     links = [os.readlink(f"/proc/{pid}/fd/{fd}") for fd in os.listdir(f"/proc/{pid}/fd")]
     return any(link.startswith(folder + "/") for link in links for folder in folders)
@@ -97,14 +95,14 @@ def make_token() -> str:
     return VARIABLE_PREFIX + secrets.token_hex(6)
 
 
-def kill_at_exit(name: str, *, grace_s: float = 0.5, folders: tuple[str, ...] = (), spared: str = "") -> None:
+def kill_at_exit(name: str, *, grace_s: float = 0.5, folders: tuple[str, ...] = ()) -> None:
     """Start a watcher that, when this process ends, kills every process with `name` in its environment.
 
     `name` comes from `make_token()` and must be in the environment that the processes are started with
     (`os.environ[name] = "1"`, or Ray's `runtime_env`). `grace_s` lets an orderly end finish first;
-    `folders` are removed afterwards. A process that has the variable `spared` is not killed for using them.
+    `folders` are removed afterwards.
     """
-    _watch(name, grace_s, "at its end", folders, spared)
+    _watch(name, grace_s, "at its end", folders)
 
 
 @cache
@@ -125,8 +123,8 @@ def kill_now(name: str, *, folders: tuple[str, ...] = ()) -> None:
     _watch(name, 0, "at once", folders)
 
 
-def _watch(name: str, grace_s: float, when: str, folders: tuple[str, ...], spared: str = "") -> None:
-    command = [sys.executable, "-I", "-S", "-c", _WATCH, str(os.getpid()), name, str(grace_s), when, spared, *folders]
+def _watch(name: str, grace_s: float, when: str, folders: tuple[str, ...]) -> None:
+    command = [sys.executable, "-I", "-S", "-c", _WATCH, str(os.getpid()), name, str(grace_s), when, *folders]
     with Popen(command, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL, env=make_free_environment()) as watcher:
         assert watcher.stdout is not None
         watcher.stdout.readline()  # wait until the watcher is watching, or for "at once" until it has finished

@@ -51,7 +51,11 @@ def split_rows(rows: Sequence[Row], folder: Path, shares: Sequence[float], seed:
 def split_mined_rows(
     rows: Sequence[Row], folder: Path, shares: Sequence[float], seed: int, functions: int = 0
 ) -> list[int]:
-    """Return the part of each row.
+    return split_mined_tasks([parse_task(row, folder) for row in rows], shares, seed, functions)
+
+
+def split_mined_tasks(tasks: Sequence[Task], shares: Sequence[float], seed: int, functions: int = 0) -> list[int]:
+    """Return the part of each task.
 
     A held-out task is marked LEFT_OUT if a training prompt shows its answer, which is usually a common line.
 
@@ -59,7 +63,6 @@ def split_mined_rows(
         shares: the share of the training part, of the held-out part, and of any further part.
         functions: how many functions the held-out part should come from. Further parts get proportionally many.
     """
-    tasks = [parse_task(row, folder) for row in rows]
     parts = assign_groups([task.family for task in tasks], shares, seed)
     sizes = {part: parts.count(part) for part in range(HELD_OUT, len(shares))}
     if functions and shares[HELD_OUT]:

@@ -184,8 +184,7 @@ def find_attention_backend(name: str) -> Any:
 
 def _compute_kv_cache_bytes(settings: EngineSettings, bytes_per_token: int) -> int:
     """Size the KV cache for `max_num_seqs` full sequences within a quarter of the free memory, or at least for one."""
-    length = settings.usual_model_len or settings.max_model_len
-    padded_length = math.ceil(length / 128) * 128
+    padded_length = math.ceil(settings.max_model_len / 128) * 128
     tokens = (settings.max_num_seqs + 1) * padded_length
     affordable_bytes = read_memory_bytes(Path("/"), "MemAvailable") // 4
     least_bytes = (padded_length + 128) * bytes_per_token  # vLLM keeps one block empty

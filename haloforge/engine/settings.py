@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
@@ -62,8 +62,6 @@ class EngineSettings:
     """The dtype of the base's and the adapter's weights in the engine."""
     max_model_len: int = 2048
     """The most tokens of prompt and answer together, plus one position that scoring needs."""
-    usual_model_len: int | None = None
-    """The length that a CPU's KV cache is sized for, if that is less than `max_model_len`."""
     max_num_seqs: int = 128
     """The most requests that run at once. Others wait inside the engine."""
     threads: int = 1
@@ -110,26 +108,3 @@ class EngineSettings:
     """The parent of the sockets' folder, or None for the temporary folder. Socket paths are limited to 107 bytes."""
     debug: bool = False
     """Whether to show vLLM's whole log instead of only its errors."""
-
-
-def can_reuse_engine(running: EngineSettings, needed: EngineSettings) -> bool:
-    """Whether the running engine can be reused, because it would answer as one with the `needed` settings does."""
-    is_long_enough = running.max_model_len >= needed.max_model_len
-    has_all_modules = set(running.lora_modules) >= set(needed.lora_modules)
-    if not (is_long_enough and has_all_modules):
-        return False
-    if _read_template(running) != _read_template(needed):
-        return False
-
-    capacity_fields = ("max_num_seqs", "max_num_batched_tokens", "gpu_memory_utilization", "kv_cache_memory_bytes")
-    separately_compared = ("max_model_len", "usual_model_len", "lora_modules", "template")
-    ignored = {name: getattr(needed, name) for name in (*capacity_fields, *separately_compared)}
-    return replace(running, **ignored) == needed
-
-
-def _read_template(settings: EngineSettings) -> dict[str, Any]:
-    """Return the template's variables, with `strftime_now` replaced by today's date so that they can be compared."""
-    variables = dict(settings.template or {})
-    if "strftime_now" in variables:
-        variables["strftime_now"] = variables["strftime_now"]("%F")
-    return variables

@@ -32,8 +32,8 @@ def choose_settings(overrides: Mapping[str, Any]) -> dict[str, Any]:
     machine = measure_hardware()
     if machine.gpus:
         require_kernel_compiler()
-    # Always store `project_form`: its absence marks an output folder of an earlier release.
-    default_settings: dict[str, Any] = {"generation.project_form": "auto"}
+    default_settings: dict[str, Any] = {"replay.own_answers": True, "evaluation.forgetting": True}
+    default_settings["raft.min_references"] = 1  # a teacher may have answered only a few tasks
     # Without an adapter, a cycle is a single update that cannot stop early, so keep cycles short.
     if overrides.get("method", "lora") not in ("lora", "qlora"):
         default_settings["raft.prompts_per_cycle"] = 512 if machine.gpus else 64

@@ -12,37 +12,32 @@ from haloforge.benchmark.results import Result, count_solved, list_kinds
 from haloforge.core.paths import format_path
 from haloforge.export.gguf import SMALLEST
 from haloforge.export.job import RESULT_FILE
-from haloforge.improve.folder import EXPORT_STEP, REQUEST_FILE, TABLES_KEY, VALUES_KEY, ImproveFolder, Measurement
-from haloforge.improve.harm import Choice
+from haloforge.improve.folder import Choice, ImproveFolder, Measurement
+from haloforge.improve.measuring import choose_reported
+from haloforge.improve.request import TABLES_KEY, VALUES_KEY
+from haloforge.improve.steps import EXPORT_STEP
+from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.model.metadata import read_json_object
+from haloforge.progress.columns import format_columns
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.report import describe_references
 
 NOTICEABLE_REGRESSION = 3
-"""Warn if this many ordinary tasks are lost. On a few dozen tasks, a significance test would miss most regressions."""
+"""Warn if this many general tasks are lost. On a few dozen tasks, a significance test would miss most regressions."""
 STAGE_TITLES = {
     Measurement.START: "before",
     Measurement.FEW_SHOT: "few-shot",
-    Measurement.FINE_TUNED: "fine-tuned",
-    Measurement.RAFT: "trained",
+    Measurement.TRAINED: "trained",
     Measurement.SCALED: "scaled",
 }
 EDITOR_PORT = 8012
 """llama.vim and llama.vscode look for llama.cpp's server on this port."""
 
 
-def choose_reported(folder: ImproveFolder, choice: Choice) -> Measurement:
-    """Return the held-out evaluation to report: the selected model's, or the last stage's if none was selected."""
-    if choice.percent < 100:
-        return Measurement.SCALED
-    return Measurement.FINE_TUNED if choice.stage == folder.sft.name or not folder.list_cycles() else Measurement.RAFT
-
-
 def summarise(
     folder: ImproveFolder,
     results: Mapping[Measurement, Result],
     choice: Choice,
-    trained_kinds: Collection[str],
     failures: Mapping[str, str],
 ) -> str:
     """Return the summary.
@@ -51,15 +46,15 @@ def summarise(
         results: the measurements that finished.
         failures: the reason of each failed step, by name.
     """
-    reported = choose_reported(folder, choice)
-    best_model = choice.locate_model(folder)
+    reported = choose_reported(choice)
+    best_model = choice.model and folder.path / choice.model
     before = results[Measurement.START]
     after = results.get(reported)
     verdict = describe_gain(before, after) if after else "No trained model was measured."
 
-    sentences = [describe_training(folder, choice), describe_regressions(choice)]
-    if Measurement.ORDINARY_END in results:
-        sentences.append(describe_ordinary_code(results[Measurement.ORDINARY_START], results[Measurement.ORDINARY_END]))
+    sentences = [describe_training(folder), describe_regressions(choice)]
+    if Measurement.GENERAL_END in results:
+        sentences.append(describe_general_code(results[Measurement.GENERAL_START], results[Measurement.GENERAL_END]))
     if folder.report.exists() and after:
         sentences.append(f"The answers that were won and lost are in {format_path(folder.report)}.")
     sentences += [f"The step {name!r} failed: {reason.rstrip('.')}." for name, reason in failures.items()]
@@ -69,13 +64,16 @@ def summarise(
     elif best_model:
         sentences += [describe_doubt(before, after), describe_file(folder.export)]
         sentences.append(describe_use(folder.export, before) + describe_prompt(folder))
-    elif choice.harms:
+    elif choice.regression:
         sentences.append("No model gained without a regression, so keep using the starting model; nothing is exported.")
     else:
-        subject = "In validation no cycle" if reported == Measurement.RAFT else "No cycle"
-        measured = "That is the last cycle. " if reported == Measurement.RAFT and after else ""
+        measured = "That is the last cycle. " if after else ""
         advice = f"so keep using that; nothing is exported: haloforge ui {shlex.quote(str(folder.run))}"
-        sentences.append(f"{measured}{subject} was better than the starting model, {advice}")
+        sentences.append(f"{measured}In validation no cycle was better than the starting model, {advice}")
+
+    trained_kinds = {
+        str(task.metadata.get("category")) for task in read_prompts(folder.train, "allow", keep_unread=True)
+    }
     return "\n".join([verdict, "", *format_table(results, trained_kinds), "", *filter(None, sentences)])
 
 
@@ -93,12 +91,7 @@ def format_table(results: Mapping[Measurement, Result], trained: Collection[str]
         rows[label] = [_count_solved_among(stage, ids) for stage in stages.values()]
 
     table: dict[str, Iterable[object]] = {"solved of": stages, **rows}
-    width = max(map(len, table))
-    lines = []
-    for name, cells in table.items():
-        aligned_cells = "".join(f"{cell:>12}" for cell in cells)
-        lines.append(name.ljust(width) + aligned_cells)
-    return lines
+    return format_columns([(name, *cells) for name, cells in table.items()], "right")
 
 
 def _count_solved_among(result: Result, ids: Collection[str]) -> int:
@@ -107,20 +100,20 @@ def _count_solved_among(result: Result, ids: Collection[str]) -> int:
 
 def describe_regressions(choice: Choice) -> str:
     scaled = f", so the adapter is scaled to {choice.percent}%" if choice.percent < 100 else ""
-    losses = ", ".join(choice.harms.values())
+    losses = choice.regression
     return f"Training caused a regression on general coding tasks ({losses}){scaled}." if losses else ""
 
 
-def describe_training(folder: ImproveFolder, choice: Choice) -> str:
+def describe_training(folder: ImproveFolder) -> str:
     """Say whether the model has learned from references."""
-    if choice.stage == folder.sft.name:
-        return "The model was fine-tuned on reference solutions, and RAFT added nothing."
-    if folder.raft_settings.exists():
-        return "The model was fine-tuned on reference solutions before RAFT."
-    return f"{describe_references(RunFolder.read(folder.run).statistics).capitalize()}." if folder.list_cycles() else ""
+    run = RunFolder.read(folder.run)
+    if "base" in folder.read_request():
+        ending = " before RAFT" if run.best.cycle else ", and RAFT added nothing"
+        return f"The model was fine-tuned on reference solutions{ending}."
+    return f"{describe_references(run.statistics).capitalize()}." if run.list_models() else ""
 
 
-def describe_ordinary_code(before: Result, after: Result) -> str:
+def describe_general_code(before: Result, after: Result) -> str:
     comparison = compare_greedy(before, after)
     if comparison is None:
         return ""
@@ -140,8 +133,7 @@ def describe_file(export: Path) -> str:
     f16_rate = export_result["tried"].get("F16")
     sentence = f"In llama.cpp the {name} file solves {export_result['greedy']:.0%} of the validation tasks"
 
-    # Earlier releases did not record `quantize`, and always searched for the smallest file.
-    if name != "F16" and export_result.get("quantize", SMALLEST) == SMALLEST:
+    if name != "F16" and export_result["quantize"] == SMALLEST:
         f16_note = "" if f16_rate is None else f" (F16: {f16_rate:.0%})"
         return f"{sentence}{f16_note}, and is the smallest that keeps the gain."
     rejected_types = [kind for kind in export_result["tried"] if kind != name]
@@ -168,7 +160,7 @@ def describe_gain(before: Result, after: Result) -> str:
 def describe_prompt(folder: ImproveFolder) -> str:
     """For a text-to-SQL model, show the Python call that builds the prompt it was trained on."""
     snapshot = folder.snapshot
-    request = read_json_object(folder.path / REQUEST_FILE)
+    request = folder.read_request()
     if not snapshot.exists():
         return ""
     keys = {"tables": TABLES_KEY, "values": VALUES_KEY}

@@ -1,50 +1,63 @@
-"""The first steps of `haloforge improve`: create tasks, time a few, and hold out as many as the time allows."""
+"""The first step of `haloforge improve`: writes tasks.jsonl, and checks that a run can split and train on it."""
 
 from __future__ import annotations
 
+import logging
 import shutil
-from collections.abc import Sequence
-from dataclasses import asdict, dataclass, replace
-from functools import cached_property
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import count
 from pathlib import Path
+from typing import Any
 
-from haloforge.benchmark.experiment import Experiment
-from haloforge.benchmark.samples_folder import find_samples_folder
-from haloforge.benchmark.steps import OUT_OF_TIME, StepFailed, Steps
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
+from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
-from haloforge.core.escapes import format_json
-from haloforge.core.files import RowFile, stop_on_write_error, write_text
-from haloforge.data.files import read_all_rows
+from haloforge.core.files import stop_on_write_error
+from haloforge.core.launch import format_command
+from haloforge.data.files import parse_for_grouping, read_all_rows, write_rows
+from haloforge.data.grouping import write_question
+from haloforge.data.mining import Options, mine_project
 from haloforge.data.mining.kinds import KIND_NAMES
 from haloforge.data.questions import ShownDatabase, read_questions
 from haloforge.data.sets import offer_sets
 from haloforge.data.splitting import is_mined
-from haloforge.improve import defaults, ordinary, planning
-from haloforge.improve.folder import SPLIT_STEP, ImproveFolder, Measurement, count_rows
-from haloforge.improve.history import follow_history
-from haloforge.improve.planning import HELD_OUT_SHARE, VALIDATION_SHARE, Plan, Speed
-from haloforge.jobs.preparation.ancestors import read_history
+from haloforge.improve import defaults
+from haloforge.improve.folder import ImproveFolder, count_rows
+from haloforge.improve.job import Job
+from haloforge.improve.steps import OUT_OF_TIME, StepFailed
 from haloforge.jobs.preparation.raft import check_run
-from haloforge.jobs.preparation.start import find_start
+from haloforge.jobs.preparation.split import MIN_VALIDATION, TEST_SHARE, VALIDATION_SHARE
 from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.importers.sources.sources import has_only_data
+from haloforge.judge.importers.sources.sources import (
+    fetch_if_on_hub,
+    find_base_folder,
+    has_only_data,
+    list_source_files,
+)
+from haloforge.judge.kinds.project.request import parse_variables
 from haloforge.judge.kinds.sql.databases import find_snapshot, store_database
-from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.judge.tasks.prompts import write_prompts
+from haloforge.progress.listeners import work_with_progress
 from haloforge.progress.terminal import show
+from haloforge.run.loop.held_out import MIN_TASKS as UNCUT_TEST_TASKS
+
+log = logging.getLogger("haloforge")
 
 MINING_STEP = "make tasks"
 ALL_KINDS_STEP = "add the other kinds"
-HELD_OUT_FUNCTIONS = 40
-"""Spread a project's held-out tasks over this many functions: the significance test counts each function once."""
-MIN_TASKS = 6
-"""The minimum size of both the training and the held-out set. Even five wins out of five are not significant."""
-FIRST_TASKS = round(MIN_TASKS / HELD_OUT_SHARE)
-"""The number of tasks that are mined before the speed is measured."""
-TIMED_TASKS = 8
 MINING_SHARE = 0.15
 """Mining stops after this share of the whole time, with the tasks that it has."""
+MAX_WORKERS = 8
+HELD_OUT_FUNCTIONS = 40
+"""Spread a project's test tasks over this many functions: the significance test counts each function once."""
+MIN_TASKS = 6
+"""The minimum size of both the training and the test set. Even five wins out of five are not significant."""
+MAX_TEST_SHARE = 0.25
+FIRST_TASKS = round(MIN_TASKS / MAX_TEST_SHARE)
+"""The number of tasks that are mined before the settings are checked."""
 
 
 def is_project(source: Path) -> bool:
@@ -52,165 +65,103 @@ def is_project(source: Path) -> bool:
     return source.is_dir() and not has_only_data(source)
 
 
-@dataclass(frozen=True)
-class TaskMaker:
-    source: Path
-    """A project's folder, or a source of tasks."""
-    database: ShownDatabase | None
-    mining: Sequence[str]
-    """The user's options for `data mine`."""
-    kinds: Sequence[str]
-    """The task kinds that the user asked for; empty for the default."""
-    folder: ImproveFolder
-    config: RaftConfig
-    steps: Steps
-    deadline: Deadline
-    duration_s: float
+def make_tasks(job: Job) -> None:
+    """Write the tasks, unless something has been sampled with them.
 
-    @cached_property
-    def _is_project(self) -> bool:
-        return is_project(self.source)
+    Raises:
+        BadInput: there are too few tasks, or the run would refuse them or its settings.
+    """
+    folder = job.folder
+    if folder.has_samples:
+        return
 
-    @property
-    def _tasks(self) -> Path:
-        return self.folder.path / "tasks.jsonl" if self.database or self._is_project else self.source
+    source = fetch_if_on_hub(job.request.source)
+    checked = folder.tasks
+    if job.request.database:
+        write_sql_tasks(source, job.request.database, folder.tasks, job.config.allow_weak, job.config.columns)
+        job.config = job.config.model_copy(update={"columns": {}})  # they were the spreadsheet's
+    elif is_project(source):
+        _mine(job, source)
+    else:
+        write_rows(folder.tasks, read_all_rows(source), find_base_folder(source))
+        checked = source  # so that an error names the user's file
 
-    def make_tasks(self) -> None:
-        """Write the plan, and the tasks for training, validation and the report, unless that was done.
+    job.change_settings(_choose_shares(job.config, read_all_rows(folder.tasks)))
+    _require_enough(job.config.with_values({"prompts": str(checked)}), source)
 
-        Raises:
-            BadInput: there are too few tasks, or the run would refuse them or its settings.
-            RunStopped: the time cannot be enough.
-        """
-        if not self.steps.is_done(SPLIT_STEP):
-            self._split(self._collect_and_plan())
 
-        # Once something has been measured, the split stays as it is.
-        folder = self.folder
-        has_measured = folder.run.exists() or find_samples_folder(folder.locate_result(Measurement.START)).exists()
-        history = None if has_measured else read_history(find_start(self.config))
-        if history:
-            follow_history(folder, history)
+def _choose_shares(config: RaftConfig, rows: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    """Return the settings that make a run hold out enough of a small number of tasks. The user's own stay."""
+    tasks = len(rows)
+    shares: dict[str, Any] = {"functions": HELD_OUT_FUNCTIONS} if all(map(is_mined, rows)) else {}
+    if TEST_SHARE * tasks < UNCUT_TEST_TASKS:
+        shares["holdout"] = min(MAX_TEST_SHARE, UNCUT_TEST_TASKS / tasks)
+    if VALIDATION_SHARE * tasks < 2 * MIN_VALIDATION:  # a run does without validation if it gets too few
+        shares["validation_share"] = VALIDATION_SHARE
 
-        n_train = count_rows(folder.train)
-        n_held_out = count_rows(folder.held_out)
-        has_empty_validation = folder.validation.exists() and not count_rows(folder.validation)
-        if min(n_train, n_held_out) < MIN_TASKS or has_empty_validation:
-            offer = offer_sets(languages_of(read_prompts(self._tasks)))
-            raise BadInput(
-                f"{self.source} gives {n_train} tasks to train on and {n_held_out} unrelated ones to evaluate on; "
-                f"each set needs {MIN_TASKS}, and validation some more. {offer}"
-            )
+    own = config.evaluation.model_fields_set
+    return {} if "prompts" in own else {f"evaluation.{key}": value for key, value in shares.items() if key not in own}
 
-    def _collect_and_plan(self) -> Plan:
-        if self.database:
-            write_sql_tasks(self.source, self.database, self._tasks, self.config.allow_weak)
-        elif self._is_project:
-            self._mine_a_few(max(FIRST_TASKS, count_rows(self._tasks)))  # a lower limit would discard tasks
-        count = count_rows(self._tasks)
-        if count < FIRST_TASKS - 2:  # the split will refuse them
-            return planning.UNPLANNED
 
-        self._check_run()
-        speed = self._measure_speed()
-        planning.require_time(speed, count, *self._divide_time())
-        if self._is_project:
-            learnable = max(defaults.MIN_MINED_TASKS, planning.count_learnable_tasks(speed, self.duration_s))
-            max_tasks, _ = defaults.choose_mining_size(self.duration_s)
-            self._mine_for_a_while(max(count, min(learnable, max_tasks)))
-
-        plan = planning.make_plan(speed, count_rows(self._tasks), *self._divide_time())
-        sizes = (
-            f"{plan.held_out} held-out, {plan.validation} validation and {plan.ordinary_reported} general coding tasks"
+def _require_enough(config: RaftConfig, source: Path) -> None:
+    _, prepared = check_run(config)
+    tested = sum(map(len, prepared.test_sets.values()))
+    lacks_validation = not prepared.validation and config.evaluation.validation_share != 0
+    if min(len(prepared.training), tested) < MIN_TASKS or lacks_validation:
+        raise BadInput(
+            f"{source} gives {len(prepared.training)} tasks to train on and {tested} unrelated ones to evaluate on; "
+            f"each set needs {MIN_TASKS}, and validation some more. {offer_sets(languages_of(prepared.every_task))}"
         )
-        show("", f"A task takes {speed.task_s:.1f} s here, so the evaluations use about {sizes}.")
-        return plan
-
-    def _check_run(self) -> None:
-        """Run the training job's checks now, not after all evaluations. More tasks may still be mined afterwards."""
-        configured_sets = self.config.evaluation.prompts
-        user_sets = {} if configured_sets == self.folder.validation_set else configured_sets
-        values = {
-            "prompts": str(self._tasks),
-            "evaluation.prompts": user_sets,
-            "raft.prompts_per_update": "auto",
-            "evaluation.validation_share": 0.0,  # these tasks are not split yet
-        }
-        check_run(self.config.with_values(values))
-
-    def _divide_time(self) -> tuple[float, float]:
-        """Return the seconds that are spent and those that are left."""
-        return self.duration_s - self.deadline.seconds_left, self.deadline.seconds_left
-
-    def _choose_kinds(self) -> Sequence[str]:
-        if self.kinds:
-            return self.kinds
-        return KIND_NAMES if self.steps.is_done(ALL_KINDS_STEP) else defaults.choose_kinds(self.config)
-
-    def _mine_a_few(self, limit: int) -> None:
-        """Mine the first tasks. If the model's default kinds yield too few, mine all kinds."""
-        kinds = self._choose_kinds()
-        self._mine("make a few tasks", limit, kinds)
-        if count_rows(self._tasks) < FIRST_TASKS and not self.kinds and kinds != KIND_NAMES:
-            self._mine(ALL_KINDS_STEP, limit, KIND_NAMES)
-
-    def _mine(self, step: str, limit: int, kinds: Sequence[str]) -> None:
-        _, prompt_tokens = defaults.choose_mining_size(self.duration_s)
-        options = ["--limit", str(limit), "--prompt-tokens", str(prompt_tokens), "--easy", *self.mining]
-        packages = ",".join(self.config.verifier.python_packages)
-        if packages:
-            options += ["--packages", packages]
-        if kinds != KIND_NAMES:
-            options += ["--kinds", ",".join(kinds)]
-        self.steps.run(step, "data", "mine", self.source, "--output", self._tasks, *options)
-
-    def _mine_for_a_while(self, limit: int) -> None:
-        try:
-            with self.steps.limit_time(Deadline.after(MINING_SHARE * self.duration_s)):
-                self._mine(MINING_STEP, limit, self._choose_kinds())
-        except StepFailed:
-            if self.steps.failures.pop(MINING_STEP) != OUT_OF_TIME:
-                raise
-
-    def _measure_speed(self) -> Speed:
-        find_start(self.config).fetch_weights()  # download first, so that the download is not timed
-        options = ("--config", self.folder.settings, "--samples", "0", "--limit", str(TIMED_TASKS), "--fresh")
-        experiment = Experiment(self.folder.speed, self.steps, self._tasks, options)
-        experiment.measure_held_out("speed")
-        experiment.measure("ordinary-speed", "run", "--prompts", "builtin:functions/train.jsonl", *ordinary.VERIFIER)
-
-        def divide_seconds(name: str) -> tuple[float, float]:
-            """Split a step's duration into its evaluation time and its start-up time."""
-            result = experiment.read(name)
-            assert result is not None
-            work_s = result["timing"]["total_time"]
-            return work_s, max(0.0, experiment.get_seconds(name) - work_s)
-
-        work_s, load_s = divide_seconds("speed")
-        ordinary_s, step_s = divide_seconds("ordinary-speed")
-        answers = RowFile(find_samples_folder(self.folder.speed / "speed.json") / "samples.jsonl").read()
-        busy_s, tail_s = planning.divide_work(work_s, [len(row["token_ids"]) for row in answers])
-        return Speed(busy_s / TIMED_TASKS, ordinary_s / TIMED_TASKS, load_s, step_s, tail_s)
-
-    def _split(self, plan: Plan) -> None:
-        tasks = self._tasks
-        folder = self.folder
-        if not self.config.replay.share or self.config.replay.file:
-            plan = replace(plan, replay=0)
-        write_text(folder.plan, format_json(asdict(plan), indent=1) + "\n")
-
-        rows = read_all_rows(tasks)
-        ordinary.write_ordinary_tasks(folder, plan, {str(row.get("prompt")) for row in rows})
-
-        count = max(1, len(rows))
-        held_out_share = min(HELD_OUT_SHARE, plan.held_out / count)
-        validation_share = min(VALIDATION_SHARE, plan.validation / count)
-        share_options = ("--held-out", f"{held_out_share:.3g}", "--validation", f"{validation_share:.3g}")
-        spread_options = ("--functions", str(HELD_OUT_FUNCTIONS)) if any(map(is_mined, rows)) else ()
-        self.steps.run(SPLIT_STEP, "data", "split", tasks, *share_options, *spread_options, "--output", folder.path)
 
 
-def write_sql_tasks(questions: Path, database: ShownDatabase | Path, output: Path, allow_weak: bool = False) -> None:
+def _mine(job: Job, project: Path) -> None:
+    """Mine a few tasks, check the run's settings with them, and mine the others for as long as the time allows."""
+    file = job.folder.tasks
+    max_tasks, prompt_tokens = defaults.choose_mining_size(job.duration_s)
+    tests = job.request.tests
+    options = Options(
+        tests.python,
+        tests.test_command,
+        parse_variables(tests.env),
+        prompt_tokens=prompt_tokens,
+        packages=tuple(job.config.verifier.python_packages),
+    )
+
+    def mine(step: str, limit: int, kinds: Sequence[str], until: Deadline) -> None:
+        limit = max(limit, count_rows(file))  # a lower limit would discard tasks
+        job.steps.run(step, partial(_write_mined, project, file, options, limit, kinds), until)
+
+    kinds = job.request.kinds or defaults.choose_kinds(job.config)
+    mine("make a few tasks", FIRST_TASKS, kinds, job.add_slack())
+    if count_rows(file) < FIRST_TASKS and not job.request.kinds and kinds != KIND_NAMES:
+        kinds = KIND_NAMES
+        mine(ALL_KINDS_STEP, FIRST_TASKS, kinds, job.add_slack())
+    if count_rows(file) < FIRST_TASKS:
+        return  # the project has no more
+
+    unsplit = {"evaluation.holdout": 0.0, "evaluation.validation_share": 0.0, "raft.prompts_per_update": "auto"}
+    check_run(job.config.with_values(unsplit))
+    try:
+        mine(MINING_STEP, max_tasks, kinds, Deadline.after(MINING_SHARE * job.duration_s))
+    except StepFailed:
+        if job.steps.failures.pop(MINING_STEP) != OUT_OF_TIME:
+            raise
+
+
+def _write_mined(project: Path, file: Path, options: Options, limit: int, kinds: Sequence[str]) -> None:
+    work = partial(
+        mine_project, project, file, options, limit, min(MAX_WORKERS, count_cpus()), kinds=kinds, is_easy=True
+    )
+    show(*work_with_progress(work))
+
+
+def write_sql_tasks(
+    questions: Path,
+    database: ShownDatabase | Path,
+    output: Path,
+    allow_weak: bool = False,
+    columns: Mapping[str, str] | None = None,
+) -> None:
     """Write text-to-SQL tasks and a database snapshot, so that the original may keep changing. Raises BadInput."""
     shown_database = ShownDatabase(database) if isinstance(database, Path) else database
     if shown_database.path.is_file():  # Spider and BIRD are folders of databases, which are not copied
@@ -220,4 +171,38 @@ def write_sql_tasks(questions: Path, database: ShownDatabase | Path, output: Pat
             snapshot_copy.touch(0o600)
             shutil.copyfile(snapshot, snapshot_copy)
         shown_database = replace(shown_database, path=snapshot_copy)
-    write_prompts(output, read_questions(questions, shown_database, allow_weak))
+    write_prompts(output, read_questions(questions, shown_database, allow_weak, columns))
+
+
+def warn_of_new_tasks(source: Path, folder: ImproveFolder, arguments: Sequence[str]) -> None:
+    """Give the command that goes on from the folder's model, if its source has gained tasks since it was read.
+
+    Args:
+        arguments: those of the user's command.
+    """
+    model = folder.run / "final_model"
+    copies = [folder.tasks] if folder.tasks.exists() else [folder.train, folder.validation, folder.held_out]
+    changed_at = max(file.stat().st_mtime for file in list_source_files(source))
+    if not model.is_dir() or changed_at <= copies[0].stat().st_mtime:
+        return
+
+    known = {question for file in filter(count_rows, copies) for question in _read_questions(file)}
+    new_count = sum(question not in known for question in _read_questions(source))
+    if not new_count:
+        return
+
+    outputs = (folder.path.parent / f"{folder.path.name}-{number}" for number in count(2))
+    output = next(path for path in outputs if not path.exists())
+    # Of an option that is given twice, the last one counts.
+    command = format_command("haloforge", *arguments, "--model", model, "--output", output)
+    log.warning(
+        "%d tasks of %s are not in this folder's split. To go on from the trained model with them:\n  %s",
+        new_count,
+        source,
+        command,
+    )
+
+
+def _read_questions(source: Path) -> list[str]:
+    base_folder = find_base_folder(source)
+    return [write_question(parse_for_grouping(row, base_folder)) for row in read_all_rows(source)]

@@ -2,50 +2,73 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import pairwise
+import asyncio
+from collections import Counter
+from contextlib import closing
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
 
-from haloforge.benchmark.results import read_result
-from haloforge.benchmark.steps import Steps
-from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
-from haloforge.improve.folder import ImproveFolder, Measurement, count_rows
-from haloforge.judge.tasks.prompts import add_solution, read_prompts, write_prompts
-from haloforge.processes.engine_link import release_engine
+from haloforge.core.paths import format_path
+from haloforge.data.generating.teacher import Teacher, choose_tasks, find_teacher
+from haloforge.evaluation.rows import RolloutRows
+from haloforge.evaluation.verified import group_by_prompt, is_solved
+from haloforge.improve.folder import ImproveFolder, count_rows
+from haloforge.improve.job import Job
+from haloforge.improve.request import TeacherRequest
+from haloforge.improve.steps import allow_failure
+from haloforge.jobs import raft
+from haloforge.judge.judge import Judge
+from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.progress.terminal import show
+from haloforge.run.folders.run import FORECAST_FILES, RunFolder
+from haloforge.run.loop.forecast import forecast
+from haloforge.run.loop.run import RaftRun
 
 SEARCH_SHARE = 1 / 8
 TEACHER_SHARE = 1 / 3
 """Finding the unsolved tasks and asking the teacher each get at most this share of the time left."""
 
 
-def ask_teacher(
-    options: Sequence[str], folder: ImproveFolder, config: RaftConfig, steps: Steps, deadline: Deadline
-) -> None:
-    """Write the teacher's verified answers to `folder.teacher_answers`. `options` are those of `data answer`."""
-    tasks = [task for task in read_prompts(folder.train, "allow") if not task.images]
-    tasks = [task for task in tasks if config.train_on_evaluation_data or not task.origin.is_measured]
+def ask_teacher(job: Job) -> None:
+    """Give the run the teacher's verified answers, if there is a teacher and the run has not begun."""
+    folder = job.folder
+    teacher = job.request.teacher
+    if not teacher or RunFolder.read(folder.run).statistics["cycles"]:
+        return
 
-    tried_file = folder.path / "tried.jsonl"
-    result_file = folder.path / "tried.json"
-    unsolved_file = folder.path / "unsolved.jsonl"
-    samples = config.raft.samples_per_prompt
-    if not tried_file.exists():
-        # Try as many tasks as the time allows, starting with those that have no reference answer.
-        measured_s = read_result(folder.locate_result(Measurement.START))["timing"]["total_time"]
-        task_s = (1 + samples) * measured_s / count_rows(folder.held_out)
-        count = max(1, int(SEARCH_SHARE * deadline.seconds_left / task_s))
-        write_prompts(tried_file, sorted(tasks, key=lambda task: bool(add_solution(task).reference))[:count])
-    file_options = ("--config", folder.settings, "--prompts", tried_file)
-    search_options = (*file_options, "--samples", str(samples), "--output", result_file)
-    steps.run("find unsolved tasks", "benchmark", "run", *search_options)
+    with allow_failure():
+        search_s = SEARCH_SHARE * job.training_deadline.seconds_left
+        job.steps.run("find unsolved tasks", partial(_search, folder, search_s), job.add_slack())
 
-    problems = read_result(result_file)["problems"]
-    unsolved_ids = {id_ for id_, problem in problems.items() if not (problem["greedy"] or problem["passed"])}
-    if unsolved_ids:
-        write_prompts(unsolved_file, [task for task in tasks if task.id in unsolved_ids])
-        # A local teacher needs the memory that the running engine holds.
-        if dict(pairwise(options)).get("--backend") == "local":
-            release_engine()
-        deadline_options = Deadline.after(TEACHER_SHARE * deadline.seconds_left).format_option()
-        answer_options = (*options, *deadline_options, "--output", str(folder.teacher_answers))
-        steps.run("ask the teacher", "data", "answer", unsolved_file, *answer_options)
+        if count_rows(folder.unsolved):
+            deadline = Deadline.after(TEACHER_SHARE * job.training_deadline.seconds_left)
+            teacher = replace(teacher, budget=replace(teacher.budget, deadline=deadline))
+            job.steps.run("ask the teacher", partial(_ask, teacher, folder), job.add_slack())
+
+    if count_rows(folder.teacher_answers):
+        job.change_settings({"raft.teacher_answers": str(folder.teacher_answers)})
+
+
+def _search(folder: ImproveFolder, seconds: float) -> None:
+    """Sample the training tasks in a run of its own, because the teacher's answers are a setting of the real one."""
+    resolved = raft.resolve_config(str(folder.settings), {"output_dir": str(folder.search)})
+    raft.run_job(resolved, loop=partial(_write_unsolved, seconds=seconds, file=folder.unsolved))
+
+
+async def _write_unsolved(run: RaftRun, seconds: float, file: Path) -> None:
+    await forecast(run, seconds)
+    verified = RolloutRows(*(run.folder.rows(1, name) for name in FORECAST_FILES)).select()
+    tried = [(run.tasks[id_], answers) for id_, answers in group_by_prompt(verified).items()]
+    write_prompts(file, [task for task, answers in tried if not any(is_solved(answer, task) for answer in answers)])
+
+
+def _ask(request: TeacherRequest, folder: ImproveFolder) -> None:
+    tasks = choose_tasks(read_prompts(folder.unsolved, "allow"), (), Counter())
+    service = find_teacher(request.backend, request.model, request.url)
+    with closing(Judge()) as judge:
+        judge.check(tasks)
+        teacher = Teacher(service, judge, folder.teacher_answers, request.budget)
+        asyncio.run(teacher.answer(tasks, service.at_once))
+    show(f"{teacher.kept} new answers: {format_path(folder.teacher_answers)}", f"used: {request.budget}")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -33,6 +33,7 @@ from haloforge.run.reports.overview import PinnedLine, format_rates
 
 if TYPE_CHECKING:
     from haloforge.jobs.preparation.prepared_run import PreparedRun
+    from haloforge.run.loop.run import RaftRun
 
 log = logging.getLogger("haloforge")
 
@@ -71,12 +72,14 @@ def run_job(
     quiet: bool = False,
     deadline: Deadline | None = None,
     forecast_s: float | None = None,
+    loop: Callable[[RaftRun], Awaitable[object]] | None = None,
 ) -> RunFolder:
     """Run or resume RAFT, and return its folder. Every failure is raised.
 
     Args:
         fresh: move an earlier run in the folder aside.
         forecast_s: instead of training, sample for this many seconds and print how the run will go.
+        loop: what to do with the started run instead of `run_raft`. The caller reports the result.
     """
     pinned = PinnedLine()
 
@@ -99,7 +102,7 @@ def run_job(
                 run = await stack.enter_async_context(setup)
 
             if forecast_s is None:
-                await run_raft(run)
+                await (loop or run_raft)(run)
             else:
                 with sheet.spend("evaluate"):
                     show(*(await forecast(run, forecast_s)).lines())
@@ -118,13 +121,13 @@ def run_job(
 
         curriculum = prepared.make_curriculum(config, folder)
         num_cycles = curriculum.count_cycles(deadline)
-        if forecast_s is not None or changes or not is_finished(folder, config, curriculum, num_cycles):
+        if forecast_s is not None or loop or changes or not is_finished(folder, config, curriculum, num_cycles):
             sheet.carry_over(folder.statistics["run"]["seconds"])
             run_with_restarts(attempt, folder.path)
             folder.save_seconds(sheet)
             log.debug("the run's figures:\n%s", render(*report.format_details(folder.statistics)))
 
-    if forecast_s is None:
+    if forecast_s is None and loop is None:
         _show_result(folder, prepared.control_of)
     return folder
 

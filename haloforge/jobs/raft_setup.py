@@ -19,8 +19,10 @@ from haloforge.actors.tools import start_tools
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.launch import read_launch
+from haloforge.evaluation.grading import open_local_grader
 from haloforge.evaluation.verifier_settings import open_run_cache
 from haloforge.generators.token_episodes import EpisodeGenerator
+from haloforge.jobs.preparation.general import choose_general_tasks, with_builtin_verifier
 from haloforge.jobs.preparation.prepared_run import PreparedRun
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch
@@ -84,7 +86,8 @@ async def set_up_run(
 
         # Plan the cluster, and resolve the settings that depend on the plan.
         assert prepared.first_prompt is not None
-        longest_prompt_tokens = prepared.first_prompt.longest_tokens
+        general = choose_general_tasks(config, prepared.start.base_dir, prepared.every_task)
+        longest_prompt_tokens = max(prepared.first_prompt.longest_tokens, general.longest_prompt_tokens)
         sizes = prepared.first_prompt.sizes
         plan = await plan_cluster(
             cluster, config, prepared.start.base_dir, prepared.every_task, longest_prompt_tokens, sizes
@@ -121,6 +124,10 @@ async def set_up_run(
         status_by_actor["trainer-0"] = actors.trainer.status
         await stack.enter_async_context(watch_gpus(metrics, status_by_actor))
 
+        general_grader = None
+        if general.replay or general.check:
+            general_grader = stack.enter_context(open_local_grader(with_builtin_verifier(config)))
+
         run = RaftRun(
             config,
             folder,
@@ -143,6 +150,8 @@ async def set_up_run(
             references=prepared.references,
             validation=prepared.validation,
             episodes=EpisodeGenerator(actors.generator, tools, config, start.base_dir) if tools else None,
+            general=general,
+            general_grader=general_grader,
         )
         sheet.book_remainder(None)
         yield run

@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
 from typing import TYPE_CHECKING
 
-from haloforge.processes.engine_link import is_engine_server_offered, link_to_engine_server
 from haloforge.progress.listeners import closing_progress, make_terminal_listeners, ticking
 from haloforge.progress.stages import ListenerGroup, ProgressListener
 from haloforge.progress.terminal import cancel_on_sigterm
@@ -26,8 +25,7 @@ async def start_job(
 
     progress = ListenerGroup(watch, *listeners, *make_terminal_listeners(quiet))
     with closing_progress(progress), ExitStack() as stack:
-        engine_server = [stack.enter_context(link_to_engine_server())] if is_engine_server_offered() else []
-        cluster = stack.enter_context(connect(name, settings, *engine_server))
+        cluster = stack.enter_context(connect(name, settings))
         stack.enter_context(cancel_on_sigterm())  # after Ray, which sets signal handlers of its own
         async with ticking(progress), watch.end_if_hung():
             if settings.gpus:

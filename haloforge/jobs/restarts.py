@@ -68,11 +68,14 @@ def run_with_restarts(attempt: Callable[[RunWatch], Coroutine[Any, Any, _T]], fo
         failures.add(str(lost))
 
 
-def keep_going(build_command: Callable[[bool], Sequence[str]], folder: Path) -> int:
+def keep_going(
+    build_command: Callable[[bool], Sequence[str]], folder: Path, run: Callable[..., int] = run_child
+) -> int:
     """Run a command, restart it if it crashes or hangs, and return its final exit code.
 
     Args:
         build_command: returns the command, given whether an earlier attempt has begun to write the run folder.
+        run: runs one attempt, as `run_child` does.
 
     Raises:
         RunStopped: it has failed MAX_FAILURES times without progress.
@@ -80,7 +83,7 @@ def keep_going(build_command: Callable[[bool], Sequence[str]], folder: Path) -> 
     watch = RunWatch(folder, patience=PARENT_PATIENCE)
     failures = FailureCount(folder)
     while True:
-        code = run_child(build_command(watch.has_begun()), watch.hangs)
+        code = run(build_command(watch.has_begun()), watch.hangs)
         if code in FINAL_EXITS:
             return code
 

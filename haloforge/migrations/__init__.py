@@ -10,13 +10,14 @@ A step works on JSON and files, never on the classes of other packages, so it ne
 
 from __future__ import annotations
 
-from haloforge.migrations import benchmarks, mining, models, runs, sft, teacher, verdicts
+from haloforge.migrations import benchmarks, improve, mining, models, runs, sft, teacher, verdicts
 from haloforge.migrations.format import Format
 
 RUN = Format("a run folder", (runs.to_2,))
 SFT = Format("an SFT folder", (sft.to_2,))
 BENCHMARK_RESULT = Format("a benchmark result", (benchmarks.result_to_2,))
 BENCHMARK_SAMPLES = Format("the samples of a benchmark", (benchmarks.samples_to_2,))
+IMPROVE = Format("a folder of improve", (improve.to_2,))
 MODEL = Format("a trained model", (models.to_2,))
 HISTORY = Format("a task history")
 VERDICTS = Format("an output of verify", (verdicts.to_2,))

@@ -7,12 +7,14 @@ import logging
 import os
 import socket
 import sys
+import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from concurrent.futures import Future
 from contextlib import asynccontextmanager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from haloforge import migrations
 from haloforge.core.errors import find_first_error
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
     from rich.live import Live
 
 log = logging.getLogger("haloforge")
+_T = TypeVar("_T")
 
 LOG_FILE = "raft.log"
 RESTART_NOTICE = "starting the run again"
@@ -277,6 +280,25 @@ async def show_progress(quiet: bool = False, stage: Stage | None = None) -> Asyn
     with closing_progress(progress), cancel_on_sigterm(), progress.during(stage) if stage else nullcontext():
         async with ticking(progress):
             yield progress
+
+
+def work_with_progress(work: Callable[[ListenerGroup], _T]) -> _T:
+    """Run `work` in a daemon thread and show its progress, so that Ctrl-C need not wait for a test or a compiler."""
+    result = Future[_T]()
+
+    def run(listeners: ListenerGroup) -> None:
+        result.set_running_or_notify_cancel()
+        try:
+            result.set_result(work(listeners))
+        except BaseException as e:  # re-raised in the awaiting coroutine
+            result.set_exception(e)
+
+    async def wait() -> _T:
+        async with show_progress() as listeners:
+            threading.Thread(target=run, args=(listeners,), daemon=True).start()
+            return await asyncio.wrap_future(result)
+
+    return asyncio.run(wait())
 
 
 class _LogFile(logging.FileHandler):

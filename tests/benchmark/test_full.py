@@ -3,29 +3,27 @@
 from __future__ import annotations
 
 import json
-import re
 from pathlib import Path
 
 import pytest
 from typer.testing import CliRunner
 
-from haloforge.benchmark import job, steps
+from haloforge.benchmark import full, job
 from haloforge.jobs import raft
 from haloforge.judge.tasks.answers import RowAnswer
-from haloforge.processes.children import HALOFORGE
 from tests.support.cli import app
 from tests.support.whole_runs import command, count_cycles, finish, nothing_left
 
 
 def test_a_bad_setting_of_raft_is_refused_before_anything_is_measured(tmp_path, monkeypatch):
-    monkeypatch.setattr(steps, "run_child", lambda *_, **__: pytest.fail("a step was run"))
+    monkeypatch.setattr(full, "call_in_child", lambda *_, **__: pytest.fail("a step was run"))
     words = ["benchmark", "full", "--model=m", f"--output={tmp_path}", "--set=raft.samples_per_prompt=0"]
     result = CliRunner().invoke(app, words)
     assert (result.exit_code, "raft.samples_per_prompt" in result.output) == (2, True)
 
 
-def test_each_step_is_a_command_with_the_users_settings_and_a_second_call_runs_them_again(tmp_path, monkeypatch):
-    """The commands are real up to where they would load a model."""
+def test_each_job_gets_the_users_settings_and_a_second_call_runs_them_again(tmp_path, monkeypatch):
+    """The jobs are real up to where they would load a model."""
     measured, runs = [], []
 
     def measure(benchmark, model, fresh, *_):
@@ -41,7 +39,7 @@ def test_each_step_is_a_command_with_the_users_settings_and_a_second_call_runs_t
 
     monkeypatch.setattr(job, "measure_model", measure)
     monkeypatch.setattr(raft, "run_job", train)
-    monkeypatch.setattr(steps, "run_child", lambda line, **_: CliRunner().invoke(app, line[len(HALOFORGE) :]).exit_code)
+    monkeypatch.setattr(full, "call_in_child", lambda work, *arguments, quiet: work(*arguments))
     words = ["benchmark", "full", "--model=m", f"--output={tmp_path}", "--set=seed=7"]
     for more in ([], ["--cycles=3"]):
         result = CliRunner().invoke(app, [*words, *more])
@@ -58,16 +56,10 @@ def test_each_step_is_a_command_with_the_users_settings_and_a_second_call_runs_t
 def test_a_model_is_measured_trained_and_measured_again(small_base, tmp_path):
     options = ("--config=run.yaml", "--prompts=prompts.jsonl", "--held-out=heldout.jsonl", "--cycles=1", "--samples=2")
     words = ("benchmark", "full", "--model=base", *options, f"--output={tmp_path}")
-    shown = finish(command(small_base, *words, module="haloforge"))
-    assert (len({*re.findall(r"Ray: shared by the steps; .*", shown)}), shown.count("is running already")) == (1, 2)
+    finish(command(small_base, *words, module="haloforge"))
     assert nothing_left(small_base)
     summary = json.loads((tmp_path / "summary.json").read_text())["models"]["base"]
     results = {name: json.loads((tmp_path / f"{name}.json").read_text()) for name in ("before", "after")}
     assert [result["model_path"] for result in results.values()] == ["base", str(tmp_path / "raft/cycle_1_final")]
     assert [summary[name]["pass_at_k"] for name in results] == [result["pass_at_k"] for result in results.values()]
     assert count_cycles(tmp_path / "raft") == 1
-    alone = ("benchmark", "run", "--config=run.yaml", "--prompts=heldout.jsonl", "--samples=2")
-    model = f"--model={tmp_path}/raft/cycle_1_final"
-    finish(command(small_base, *alone, model, f"--output={tmp_path}/alone.json", module="haloforge"))
-    kept, own = (sorted((tmp_path / f"{name}.samples/samples.jsonl").open()) for name in ("after", "alone"))
-    assert kept == own, "the kept engine answers as a new one does"

@@ -10,8 +10,6 @@ import sys
 import time
 from pathlib import Path
 
-import pytest
-
 from haloforge.core import leash
 from tests.support.processes import alive, gone
 
@@ -158,17 +156,10 @@ def test_shared_memory_that_a_living_process_has_mapped_stays(tmp_path):
             semaphore.unlink(missing_ok=True)
 
 
-def test_of_those_with_a_file_open_in_the_folder_only_one_with_the_spared_variable_lives(tmp_path):
+def test_a_process_with_a_file_open_in_the_folder_is_killed(tmp_path):
     (scratch := tmp_path / "scratch").mkdir()
     with (scratch / "log").open("w") as log:
-        step, worker = (subprocess.Popen(["sleep", "600"], stdout=log, env={name: "1"}) for name in ("STEP", "OTHER"))
-    watch = f"leash.kill_at_exit(leash.make_token(), grace_s=0, folders={(str(scratch),)}, spared='STEP')"
-    script = f"from haloforge.core import leash; {watch}"
-    subprocess.run([sys.executable, "-c", script], check=True)
-    try:
-        assert worker.wait(120) == -signal.SIGKILL
-        with pytest.raises(subprocess.TimeoutExpired):
-            step.wait(0.3)
-    finally:
-        step.kill()
-        step.wait()
+        worker = subprocess.Popen(["sleep", "600"], stdout=log, env={})
+    watch = f"leash.kill_at_exit(leash.make_token(), grace_s=0, folders={(str(scratch),)})"
+    subprocess.run([sys.executable, "-c", f"from haloforge.core import leash; {watch}"], check=True)
+    assert worker.wait(120) == -signal.SIGKILL

@@ -17,6 +17,7 @@ from haloforge.data.grouping import group_tasks
 from haloforge.data.history import TaskHistory
 from haloforge.data.lineage import InheritedRole, inherit_roles
 from haloforge.data.overlap import assign_groups
+from haloforge.data.splitting import LEFT_OUT, SURPLUS, split_mined_tasks
 from haloforge.jobs.preparation.leaks import drop_leaks, find_shown_tasks, find_tasks_like_examples
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Split, make_split
@@ -69,14 +70,19 @@ def draw_split(
         split["test"] = ids_by_role.pop("test", [])
         test_size = _choose_size(settings.holdout, TEST_SHARE, len(tasks), len(split["test"]), len(new_ids))
 
-    test, validation = _draw(_drop_shown(new_ids, tasks, group_of), group_of, test_size, validation_size, config.seed)
+    drawn_ids = _drop_shown(new_ids, tasks, group_of)
+    if settings.functions and drawn_ids and all(task.place for task in tasks.values()):
+        test, validation, left_out = _draw_mined([tasks[id_] for id_ in drawn_ids], test_size, validation_size, config)
+    else:
+        test, validation = _draw(drawn_ids, group_of, test_size, validation_size, config.seed)
+        left_out = []
     split["test"] = sorted(split["test"] + test)
     split["validation"] = sorted(split["validation"] + validation)
-    split["unused"] = _list_unused(config, ids_by_role)
+    split["unused"] = sorted(_list_unused(config, ids_by_role) + left_out)
 
-    for name, drawn_ids in ((TEST_SET, split["test"]), (VALIDATION_SET, split["validation"])):
-        if drawn_ids:
-            split["groups"][name] = {id_: group_of[id_] for id_ in drawn_ids}
+    for name, set_ids in ((TEST_SET, split["test"]), (VALIDATION_SET, split["validation"])):
+        if set_ids:
+            split["groups"][name] = {id_: group_of[id_] for id_ in set_ids}
     if len(new_ids) < len(tasks):
         _report_inherited(role_of, split, wants_test_set=not named_sets and settings.holdout != 0)
     return split
@@ -115,6 +121,19 @@ def _draw(
     shares = [1, (test_size + 0.5) / len(ids), (validation_size + 0.5) / len(ids)]
     part_of = dict(zip(ids, assign_groups(families, shares, seed), strict=True))
     return [id_ for id_ in ids if part_of[id_] == 1], [id_ for id_ in ids if part_of[id_] == 2]
+
+
+def _draw_mined(
+    tasks: Sequence[Task], test_size: int, validation_size: int, config: RaftConfig
+) -> tuple[list[str], list[str], list[str]]:
+    """Like `_draw`, and also return the tasks of held-out functions that are in neither set."""
+    shares = [(size + 0.5) / len(tasks) if size else 0.0 for size in (test_size, validation_size)]
+    parts = split_mined_tasks(tasks, [1 - sum(shares), *shares], config.seed, config.evaluation.functions or 0)
+
+    ids_by_part = defaultdict(list)
+    for task, part in zip(tasks, parts, strict=True):
+        ids_by_part[part].append(task.id)
+    return ids_by_part[1], ids_by_part[2], ids_by_part[LEFT_OUT] + ids_by_part[SURPLUS]
 
 
 def _inherit_by_set(history: TaskHistory, sets: TaskSets, groups: Mapping[str, Mapping[str, Hashable]]) -> RolesBySet:

@@ -83,6 +83,7 @@ RAFT = Layout(
     names=(
         *_TRAINING_NAMES,
         "cycle_[0-9]*",
+        "scaled_[0-9]*",
         EARLIER_REWARDS_FOLDER,
         "forecast.json",
         "progress.json",

@@ -50,6 +50,8 @@ TRAINING_FILES = RolloutFiles("samples", "verified")
 EVALUATION_FILES = RolloutFiles("eval_samples", "eval_verified")
 VALIDATION_FILES = RolloutFiles("validation_samples", "validation_verified")
 FORECAST_FILES = RolloutFiles("forecast_samples", "forecast_verified")
+GENERAL_FILES = RolloutFiles("general_samples", "general_verified")
+REPLAY_FILES = RolloutFiles("replay_samples", "replay_verified")
 VALIDATION_SET = "validation"
 """A held-out set of this name is used for validation, so that no training prompts need to be set aside."""
 TEST_SET = "heldout"
@@ -213,8 +215,24 @@ class RunFolder(OutputFolder):
         return [self.rows(checkpoint.cycle, name + suffix) for name in EVALUATION_FILES]
 
     def validation_rows(self, checkpoint: Checkpoint) -> list[RowFile]:
+        return self.checkpoint_rows(VALIDATION_FILES, checkpoint)
+
+    def checkpoint_rows(self, kind: RolloutFiles, checkpoint: Checkpoint, percent: int = 100) -> list[RowFile]:
+        """The files of a checkpoint's samples and verdicts, with its adapter at this strength."""
         suffix = f"_at_{checkpoint.update}" if checkpoint.update else ""
-        return [self.rows(checkpoint.cycle, name + suffix) for name in VALIDATION_FILES]
+        suffix += f"_scaled_{percent}" if percent < 100 else ""
+        return [self.rows(checkpoint.cycle, name + suffix) for name in kind]
+
+    def scaled_model(self, percent: int) -> Path:
+        """The folder of the selected adapter at a lower strength, at which it has not forgotten."""
+        return self.path / f"scaled_{percent}"
+
+    def list_models(self) -> list[Path]:
+        """Return the model folder of each cycle that has one, in order. A deadline may have ended the last early."""
+        mid_cycle = sorted(self.path.glob("cycle_*_at_*/"), key=lambda folder: int(folder.name.split("_")[-1]))
+        # Later entries win, so a cycle's final model replaces its mid-cycle checkpoints.
+        latest = {int(folder.name.split("_")[1]): folder for folder in (*mid_cycle, *self.path.glob("cycle_*_final"))}
+        return [latest[cycle] for cycle in sorted(latest)]
 
     @property
     def is_mid_cycle(self) -> bool:

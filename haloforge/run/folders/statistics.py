@@ -184,6 +184,17 @@ class CycleEntry(HeldOutFigures, EpisodeFigures, total=False):
     """The mean score on the validation tasks, if the cycle's end is a checkpoint."""
 
 
+class GeneralSkill(TypedDict):
+    """How many built-in general tasks the starting model and a checkpoint solve (`evaluation.forgetting`)."""
+
+    tasks: int
+    before: int
+    after: int
+    has_forgotten: bool
+    scaled_to: NotRequired[int]
+    """The percentage of its strength at which the adapter keeps both that skill and its gain."""
+
+
 class CheckpointEntry(HeldOutFigures, total=False):
     """One entry of `checkpoints` in raft_statistics.json: a model that was saved and validated."""
 
@@ -202,6 +213,7 @@ class CheckpointEntry(HeldOutFigures, total=False):
     """The paired gain over the starting model on those tasks, and its standard error."""
     intervals: dict[str, Interval | None]
     """The ends of the 95% intervals of `validation` and `gain`."""
+    general: GeneralSkill
     clear_loss: str
     """Describes the regression from the best earlier checkpoint, if that was significant."""
     is_closing: bool
@@ -323,6 +335,8 @@ class RunRecord(TypedDict):
     # how it measures
     evaluated: dict[str, int]
     """By set, the number of its tasks that are evaluated, where a time limit has cut it."""
+    general_tasks: NotRequired[int | None]
+    """How many general tasks its time limit allows for the check of forgetting. None: all."""
     interval: NotRequired[int]
     """The number of samples between two validations."""
     criterion: NotRequired[str]

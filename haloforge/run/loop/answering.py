@@ -22,7 +22,7 @@ from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.weight_sync import WeightSync
 
-StageName = Literal["validate", "evaluate"]
+StageName = Literal["validate", "evaluate", "replay", "general"]
 
 
 @dataclass(frozen=True)
@@ -32,7 +32,7 @@ class Answering:
     config: RaftConfig
     monitor: Monitor
     deadline: Deadline | None
-    _seconds: dict[tuple[StageName, Checkpoint], float] = field(default_factory=lambda: defaultdict(float))
+    _seconds: dict[tuple[StageName, Checkpoint], float] = field(init=False, default_factory=lambda: defaultdict(float))
 
     def get_seconds(self, name: StageName, checkpoint: Checkpoint) -> float:
         """Return how long this command has been answering for a checkpoint's stage, in one call or several."""
@@ -62,8 +62,9 @@ class Answering:
         checkpoint: Checkpoint,
         requests: Sequence[SampleRequest],
         files: Sequence[RowFile],
+        scale: float | None = None,
     ) -> list[VerifiedSample]:
-        """Generate and verify the answers to these requests with the checkpoint's weights.
+        """Generate and verify the answers to these requests with the checkpoint's weights, multiplied by any `scale`.
 
         At the deadline, only the tasks before the first unfinished one are returned. Later tasks that did finish tend
         to have short answers, so they would bias the rate. Their samples stay on disk for a resumed run.
@@ -73,7 +74,7 @@ class Answering:
 
         start_time = time.monotonic()
         try:
-            async with keep_deadline(self.deadline), self.weights.pin_checkpoint(checkpoint):
+            async with keep_deadline(self.deadline), self.weights.pin_checkpoint(checkpoint, scale):
                 return await self._evaluate(tasks, requests, files, stage)
         except TimeIsUp:
             return _keep_finished_beginning(requests, files)

@@ -40,6 +40,12 @@ class HeldOut:
         self._config = answering.config
         self._folder = folder
 
+    @property
+    def test_tasks(self) -> dict[str, Task]:
+        """The tasks of all sets but the one that selects the checkpoint."""
+        selecting_set = get_split(self._folder.statistics)["validation_set"]
+        return {id_: task for name, tasks in self.sets.items() if name != selecting_set for id_, task in tasks.items()}
+
     async def fit_to_deadline(self, leader: RunFolder) -> None:
         """Cut the sets to the stored counts, which a new run with a deadline first chooses. Raises TimeIsUp.
 

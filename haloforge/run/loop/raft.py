@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from haloforge.config.deadline import TimeIsUp
@@ -15,20 +16,22 @@ from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.stopping import schedule_cycles, schedule_updates, stop_if_nothing_kept
 
 
-async def run_raft(run: RaftRun) -> Statistics:
+async def run_raft(run: RaftRun, before_training: Callable[[RaftRun], Awaitable[None]] | None = None) -> Statistics:
     """Train until the last cycle or the deadline, test the best checkpoint, and return the run's statistics.
 
     A cycle is one pass over the prompts, in updates of a few prompts each, with samples from one source (sources/).
     Every stage writes its results to the run folder at once and continues from what is there, so an interrupted run
     loses no sample and no verdict.
+
+    Args:
+        before_training: is called once the starting model is measured, and may stop the run by raising.
     """
     await run.resume()
 
     with suppress(TimeIsUp):  # the next command finishes an evaluation that the deadline interrupts
-        await run.evaluated_tasks.fit_to_deadline(run.curriculum.leader)
-        await score_again(run)
-        await run.checkpoints.validate_start()
-        await run.evaluator.complete_cycle(0)
+        await measure_start(run)
+        if before_training:
+            await before_training(run)
 
         try:
             open_cycle = await train_cycles(run)
@@ -37,11 +40,24 @@ async def run_raft(run: RaftRun) -> Statistics:
             raise
 
         await run.checkpoints.validate_newest(open_cycle)
-        await run.evaluator.evaluate_selected()
+        await measure_selected(run)
 
     await run.close()
     stop_if_nothing_kept(run.folder, run.config, run.curriculum)
     return run.folder.statistics
+
+
+async def measure_start(run: RaftRun) -> None:
+    await run.evaluated_tasks.fit_to_deadline(run.curriculum.leader)
+    await score_again(run)
+    await run.checkpoints.validate_start()
+    await run.evaluator.complete_cycle(0)
+    await run.forgetting.measure_start(run.checkpoints.expected_seconds)
+
+
+async def measure_selected(run: RaftRun) -> None:
+    await run.forgetting.check_selected(run.closing_seconds)
+    await run.evaluator.evaluate_selected()
 
 
 async def score_again(run: RaftRun) -> None:
@@ -91,8 +107,19 @@ async def train_updates(run: RaftRun, number: int) -> Cycle:
     return cycle
 
 
+async def close_without_training(run: RaftRun) -> None:
+    """Select and test the best checkpoint of a run that a crash has ended."""
+    await run.resume()
+    with suppress(TimeIsUp):
+        await measure_start(run)
+        if "broken_by" not in run.folder.statistics["run"]:
+            await run.checkpoints.validate_newest(None)
+        await measure_selected(run)
+    await run.close()
+
+
 async def close_after_collapse(run: RaftRun) -> None:
     """Test the best healthy checkpoint. The newest weights are broken, so they are not validated."""
     with suppress(TimeIsUp):  # the deadline must not hide why the run stopped
-        await run.evaluator.evaluate_selected()
+        await measure_selected(run)
     await run.close()

@@ -19,7 +19,14 @@ from haloforge.core.files import format_json_line, write_text
 from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.provenance.watching import record_data_files
 from haloforge.run.folders.layouts import EARLIER_REWARDS_FOLDER
-from haloforge.run.folders.run import EVALUATION_FILES, FORECAST_FILES, TRAINING_FILES, VALIDATION_FILES, RunFolder
+from haloforge.run.folders.run import (
+    EVALUATION_FILES,
+    FORECAST_FILES,
+    GENERAL_FILES,
+    TRAINING_FILES,
+    VALIDATION_FILES,
+    RunFolder,
+)
 from haloforge.run.folders.statistics import (
     Checkpoint,
     get_checkpoint,
@@ -77,7 +84,7 @@ def _set_aside_outdated(folder: RunFolder, changes: Changes) -> None:
     into = folder.path / EARLIER_REWARDS_FOLDER / str(len(earlier_changes) + 1)
     into.mkdir(parents=True, exist_ok=True)
 
-    held_out_files = (VALIDATION_FILES, EVALUATION_FILES, FORECAST_FILES)
+    held_out_files = (VALIDATION_FILES, EVALUATION_FILES, FORECAST_FILES, GENERAL_FILES)
     _move_files(folder, [kind.verdicts for kind in held_out_files], into)
     _remove_unused_rows(folder, open_cycle, TRAINING_FILES.verdicts, into)
     if changes.outdates_answers:
@@ -100,6 +107,7 @@ def _forget_figures(folder: RunFolder) -> None:
     for entry in entries:
         for key in ("eval", "eval_unfinished", "validation", "unscored", "gain", "error", "intervals", "clear_loss"):
             entry.pop(key, None)
+        entry.pop("general", None)
     folder.save()
 
 

@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 
@@ -32,6 +32,7 @@ from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.cycle_display import CycleDisplay
 from haloforge.run.loop.evaluation import Evaluator
 from haloforge.run.loop.final_model import remove_unneeded_models
+from haloforge.run.loop.forgetting import Forgetting, GeneralTasks
 from haloforge.run.loop.held_out import HeldOut
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import Generator, Trainer
@@ -86,6 +87,9 @@ class RaftRun:
     """The tasks that select the checkpoint. They may be one of the held-out sets."""
     episodes: Sampler | None = None
     """Plays each sample as an episode on `generator`, if the model has tools."""
+    general: GeneralTasks = field(default_factory=GeneralTasks)
+    general_grader: Grader | None = None
+    """Verifies answers to the general tasks. None: the run's own verifier does."""
 
     @cached_property
     def num_cycles(self) -> int | None:
@@ -132,7 +136,8 @@ class RaftRun:
 
     @cached_property
     def training(self) -> Training:
-        return Training(self.trainer, self.weights, self.config, self.folder, self.monitor, self.replay, self.deadline)
+        replay = self.replay or self.forgetting.own_answers
+        return Training(self.trainer, self.weights, self.config, self.folder, self.monitor, replay, self.deadline)
 
     @cached_property
     def answering(self) -> Answering:
@@ -145,6 +150,12 @@ class RaftRun:
     @cached_property
     def checkpoints(self) -> Checkpoints:
         return Checkpoints(self.evaluated_tasks, self.answering, self.config, self.folder, self.curriculum.leader)
+
+    @cached_property
+    def forgetting(self) -> Forgetting:
+        grader = self.general_grader or self.rollout_runner.grader
+        general_answering = replace(self.answering, runner=RolloutRunner(self.generator, grader, self.config.in_flight))
+        return Forgetting(self.general, general_answering, self.answering, self.evaluated_tasks, self.folder)
 
     @cached_property
     def rollback_guard(self) -> RollbackGuard:
@@ -170,12 +181,17 @@ class RaftRun:
             progress=self.progress,
         )
 
+    @property
+    def closing_seconds(self) -> float:
+        """The expected duration of a validation and a test."""
+        return self.checkpoints.expected_seconds + self.evaluator.expected_seconds
+
     def get_training_deadline(self, margin: float = MEASUREMENT_MARGIN) -> Deadline | None:
         """Return when training must end, so that the last validation and the test of the selected model still fit."""
         if self.deadline is None:
             return None
-        closing_s = self.checkpoints.expected_seconds + self.evaluator.expected_seconds
-        return Deadline(self.deadline.at - margin * closing_s)
+        reserved_s = self.closing_seconds + self.forgetting.expect_seconds(self.closing_seconds)
+        return Deadline(self.deadline.at - margin * reserved_s)
 
     async def resume(self) -> None:
         """Bring listeners, verdict cache, trainer and generator to the state of the run folder, which may be empty."""
@@ -235,6 +251,6 @@ class RaftRun:
                     announce_end(cycle)
 
     async def close(self) -> None:
-        """Save the statistics, and leave the engine awake for a command that shares it."""
+        """Save the statistics, and leave the engine awake."""
         self.folder.save_seconds(self.sheet)
         await self.weights.wake_generator()

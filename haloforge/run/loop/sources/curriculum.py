@@ -35,8 +35,6 @@ from haloforge.run.loop.update_planning import UpdateSize, read_update_size
 log = logging.getLogger("haloforge")
 
 MAX_CYCLES = 3
-MIN_REFERENCES = 32
-"""Fewer references than this could hardly show a gain on validation tasks that were drawn from the whole file."""
 
 
 def choose_curriculum(tasks: TrainingTasks, references: References | None, control_of: Path | None) -> Curriculum:
@@ -207,7 +205,7 @@ class Curriculum:
             return "the last cycle is always RAFT, so it needs --cycles 2 or more"
         if not checkpoints.tasks:
             return "there are no validation tasks to tell whether it helps"
-        if len(references.texts) < MIN_REFERENCES and not get_split(statistics)["validation_set"]:
+        if len(references.texts) < self._config.raft.min_references and not get_split(statistics)["validation_set"]:
             return f"{len(references.texts)} of them are too few"
 
         # References without reasoning would train a thinking model to stop thinking.

@@ -12,7 +12,7 @@ import pytest
 
 import haloforge
 from haloforge.api.arguments import name_arguments
-from haloforge.api.child import call_in_child
+from haloforge.jobs.child import call_in_child
 
 
 def test_the_result_and_the_output_arrive_under_a_running_event_loop(capsys):
@@ -37,7 +37,7 @@ def test_a_child_that_dies_is_an_error():
 def test_an_interrupted_caller_goes_on_without_its_child():
     script = """
 import os, signal
-from haloforge.api.child import call_in_child
+from haloforge.jobs.child import call_in_child
 signal.signal(signal.SIGINT, signal.default_int_handler)
 try:
     call_in_child(exec, f"import os, time; print(os.getpid(), flush=True); time.sleep(600)", quiet=True)

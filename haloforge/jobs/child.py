@@ -20,7 +20,7 @@ from typing import IO, Any, TextIO, TypeVar, cast
 from haloforge.core.errors import HaloforgeError, RunStopped, find_first_error
 from haloforge.hardware.packages import explain_import_error
 from haloforge.processes.children import start_child
-from haloforge.progress.terminal import exit_on_error
+from haloforge.progress.terminal import exit_on_error, is_debug_on
 
 _Result = TypeVar("_Result")
 
@@ -32,11 +32,18 @@ LAST_OUTPUT_S = 2.0
 """How long the child's last output is waited for. Processes that it started may keep its pipes open."""
 
 
-def call_in_child(function: Callable[..., _Result], *arguments: Any, quiet: bool) -> _Result:
-    """Return `function(*arguments)`. The child prints to this process's sys.stdout and sys.stderr."""
+def call_in_child(
+    function: Callable[..., _Result], *arguments: Any, quiet: bool, run: Callable[[list[str]], int] | None = None
+) -> _Result:
+    """Return `function(*arguments)`. The child prints to this process's sys.stdout and sys.stderr.
+
+    Args:
+        run: runs the child's command and returns its exit code, if the caller wants to watch or restart it.
+    """
     with TemporaryDirectory(prefix="haloforge-call-") as folder:
-        Path(folder, CALL_FILE).write_bytes(pickle.dumps((partial(function, *arguments), quiet)))
-        exit_code = _run([sys.executable, "-P", "-c", f"from {__name__} import serve_call; serve_call({folder!r})"])
+        Path(folder, CALL_FILE).write_bytes(pickle.dumps((partial(function, *arguments), quiet, is_debug_on())))
+        command = [sys.executable, "-P", "-c", f"from {__name__} import serve_call; serve_call({folder!r})"]
+        exit_code = (run or _run)(command)
         if not Path(folder, OUTCOME_FILE).exists():
             cause = f"was killed by signal {-exit_code}" if exit_code < 0 else f"ended with exit code {exit_code}"
             raise RunStopped(f"haloforge's process {cause}; its output has the cause, and what it had done is saved")
@@ -82,8 +89,8 @@ def _find_callers_ray() -> dict[str, str]:
 
 def serve_call(folder: str) -> None:
     """Run the pickled call in the child, and pickle its outcome. Any error but a HaloforgeError ends in a traceback."""
-    call, quiet = pickle.loads(Path(folder, CALL_FILE).read_bytes())
-    with exit_on_error(quiet=quiet):
+    call, quiet, debug = pickle.loads(Path(folder, CALL_FILE).read_bytes())
+    with exit_on_error(debug, quiet):
         try:
             outcome = call()
         except ModuleNotFoundError as e:

@@ -1,0 +1,216 @@
+"""The results that `haloforge improve` reports: those of its run, and benchmarks for what that has not measured.
+
+Only the starting model's test is needed. Any other measurement that fails is left out.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import partial
+from itertools import islice
+from pathlib import Path
+
+from haloforge.benchmark import job as benchmarks
+from haloforge.benchmark.comparing import get_provenance as get_result_provenance
+from haloforge.benchmark.comparison_page import require_own_page, write_comparison_page
+from haloforge.benchmark.definition import Benchmark
+from haloforge.benchmark.forms import add_examples
+from haloforge.benchmark.ranking import rank_results
+from haloforge.benchmark.results import Result, format_result, read_result
+from haloforge.benchmark.samples_folder import find_samples_folder
+from haloforge.config import RaftConfig
+from haloforge.core.errors import HaloforgeError
+from haloforge.core.files import format_json_line, write_text
+from haloforge.core.paths import format_path
+from haloforge.core.records import Task
+from haloforge.data import prepare
+from haloforge.data.grouping import name_groups, take_with_groups
+from haloforge.evaluation.rows import RolloutRows
+from haloforge.improve.folder import Choice, ImproveFolder, Measurement
+from haloforge.improve.job import Job
+from haloforge.improve.steps import EXPORT_STEP, allow_failure
+from haloforge.jobs.preparation.general import with_builtin_verifier
+from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks, read_tasks_for
+from haloforge.judge.code_digest import digest_verifier_code
+from haloforge.progress.terminal import show, summarise_error
+from haloforge.run.folders.run import EVALUATION_FILES, RunFolder
+from haloforge.run.folders.statistics import Checkpoint, get_provenance, get_split
+
+HUMANEVAL = "humaneval"
+"""The general tasks that the summary reports. They play no part in choosing a model."""
+BUILTIN = "builtin:functions/heldout.jsonl"
+"""Takes the place of HumanEval if that cannot be downloaded."""
+MIN_GENERAL_TASKS = 8
+MAX_GENERAL_TASKS = 40
+GENERAL_TASKS_PER_HOUR = 20
+REPORT_STEP = "report"
+
+
+def measure_before(job: Job) -> None:
+    """Measure the starting model on what the run does not."""
+    if not job.folder.is_split_by_run(job.config):
+        _measure(job, Measurement.START, _read_test_tasks, _find_base(job))
+
+    count = max(MIN_GENERAL_TASKS, min(MAX_GENERAL_TASKS, int(GENERAL_TASKS_PER_HOUR * job.duration_s / 3600)))
+    for read in (_read_humaneval, _read_builtin_tasks):  # the second is needed only if the first fails
+        if not job.steps.is_done(Measurement.GENERAL_START.step):
+            with allow_failure():
+                _measure(job, Measurement.GENERAL_START, partial(read, count), _find_base(job))
+
+
+def measure_after(job: Job, choice: Choice) -> dict[Measurement, Result]:
+    """Complete the results as far as the time allows, write the report, and return the results that there are."""
+    folder = job.folder
+    run = RunFolder.read(folder.run)
+    model = str(folder.path / choice.model) if choice.model else None
+    reported = choose_reported(choice)
+
+    _test(job, Measurement.START, _find_base(job), Checkpoint(0))
+    with allow_failure():
+        if reported == Measurement.SCALED and model:
+            _test(job, reported, model, run.best, choice.percent)
+    with allow_failure():
+        if run.best.cycle:
+            _test(job, Measurement.TRAINED, str(folder.run), run.best)
+        elif model or run.list_models():  # where no checkpoint was better, the last one shows how far off it was
+            _measure(job, Measurement.TRAINED, _read_test_tasks, model or str(run.list_models()[-1]))
+
+    if model and (start := read_stored(job, Measurement.GENERAL_START)):
+        read = _read_humaneval if start["benchmark"] == HUMANEVAL else _read_builtin_tasks
+        same_tasks = partial(read, start.get("tasks_given") or len(start["problems"]))
+        with allow_failure():
+            _measure(job, Measurement.GENERAL_START, same_tasks, _find_base(job))  # if the judge has changed
+            _measure(job, Measurement.GENERAL_END, same_tasks, model)
+    if _is_few_shot_due(job):
+        with allow_failure():  # the examples may not fit into the model's context
+            _measure(job, Measurement.FEW_SHOT, _read_few_shot_tasks, _find_base(job))
+
+    results = {name: result for name in Measurement if (result := read_stored(job, name))}
+    if reported in results:
+        _write_report(job, {name: results[name] for name in (Measurement.START, reported)})
+    return results
+
+
+def choose_reported(choice: Choice) -> Measurement:
+    return Measurement.SCALED if choice.percent < 100 else Measurement.TRAINED
+
+
+def read_stored(job: Job, name: Measurement) -> Result | None:
+    file = job.folder.locate_result(name)
+    return read_result(file) if file.exists() else None
+
+
+def discard_result(job: Job, name: Measurement) -> None:
+    """Delete a result and its samples, so that another model can be measured under its name."""
+    job.steps.forget(name.step)
+    file = job.folder.locate_result(name)
+    file.unlink(missing_ok=True)
+    shutil.rmtree(find_samples_folder(file), ignore_errors=True)
+
+
+def _find_base(job: Job) -> str:
+    """Return the model that the command began with."""
+    return str(job.folder.read_request().get("base") or job.config.start_point)
+
+
+def _is_few_shot_due(job: Job) -> bool:
+    """The baseline is the first thing to go, so it gets only time that the export does not need."""
+    if job.steps.is_done(EXPORT_STEP):
+        return job.steps.is_done(Measurement.FEW_SHOT.step)
+    has_time = job.deadline.seconds_left > 2 * job.steps.get_seconds(Measurement.GENERAL_START.step)
+    return has_time and any(task.reference for task in read_part(job.config, job.folder.train).values())
+
+
+def _write_report(job: Job, results: Mapping[Measurement, Result]) -> None:
+    files = {str(name): job.folder.locate_result(name) for name in results}
+    try:
+        require_own_page(job.folder.report)
+        ranking = rank_results({str(name): result for name, result in results.items()}, files)
+        write_comparison_page(ranking, files, job.folder.report)
+    except HaloforgeError as e:
+        job.steps.failures[REPORT_STEP] = summarise_error(e)
+
+
+# ── from the run's answers ──────────────────────────────────────────────────────────────────────────────────────
+
+
+def _test(job: Job, name: Measurement, model: str, checkpoint: Checkpoint, percent: int = 100) -> None:
+    """Write a model's result on the test tasks: from the run's answers if it has them all, or else by a benchmark."""
+    folder = job.folder
+    if not folder.is_split_by_run(job.config) or job.steps.is_done(name.step):
+        return _measure(job, name, _read_test_tasks, model)
+
+    run = RunFolder.read(folder.run)
+    tasks = read_part(job.config, folder.held_out)
+    files = run.checkpoint_rows(EVALUATION_FILES, checkpoint, percent)
+    verified = RolloutRows(*files).select([f"{checkpoint.cycle}/eval/{id_}/0" for id_ in tasks])
+    if len(verified) < len(tasks):
+        return _measure(job, name, _read_test_tasks, model)
+
+    discard_result(job, name)
+    config = RaftConfig.model_validate(run.read_config())
+    sets = get_split(run.statistics)["groups"].values()
+    groups = {id_: str(number) for members in sets for id_, number in members.items() if id_ in tasks}
+    benchmark = Benchmark(config, folder.held_out.stem, tasks, folder.locate_result(name), samples=0, groups=groups)
+    settings = {"project_form": config.generation.project_form} if any(task.place for task in tasks.values()) else {}
+    measured = benchmarks.Measurement(verified, {}, settings, provenance=get_provenance(run.statistics))
+    benchmarks.write_result(benchmark, model, measured)
+
+    # The report shows the answers, and looks for them where a benchmark has them.
+    rows = ({**row, "id": row["id"].partition("/eval/")[2]} for row in files[1].read())
+    samples_folder = find_samples_folder(benchmark.output)
+    samples_folder.mkdir()
+    write_text(samples_folder / "verified.jsonl", "".join(map(format_json_line, rows)))
+
+
+# ── by a benchmark ──────────────────────────────────────────────────────────────────────────────────────────────
+
+_MakeBenchmark = Callable[[ImproveFolder, RaftConfig, Path], Benchmark]
+
+
+def _measure(job: Job, name: Measurement, make_benchmark: _MakeBenchmark, model: str) -> None:
+    """Measure a model, unless that was done with today's judge. Raises StepFailed."""
+    stored = read_stored(job, name)
+    if stored and get_result_provenance(stored).judge != digest_verifier_code():
+        job.steps.forget(name.step)
+    work = partial(_run_benchmark, make_benchmark, job.folder, job.config, job.folder.locate_result(name), model)
+    job.steps.run(name.step, work, job.add_slack())
+
+
+def _run_benchmark(make: _MakeBenchmark, folder: ImproveFolder, config: RaftConfig, output: Path, model: str) -> None:
+    benchmark = make(folder, config, output)
+    result = benchmarks.measure_model(benchmark.without_bad_rows(make_bad_rows(benchmark.config)), model)
+    show(*format_result(result, format_path(output)))
+
+
+def read_part(config: RaftConfig, file: Path) -> dict[str, Task]:
+    """Read a part of the split. Its rows are our own, so the user's mapping of columns is not for them."""
+    return read_tasks_for(config.model_copy(update={"columns": {}}), str(file), bad=make_bad_rows(config))
+
+
+def _read_test_tasks(folder: ImproveFolder, config: RaftConfig, output: Path) -> Benchmark:
+    if folder.is_split_by_run(config):  # the answers must be as long as those that the run has measured
+        run_config = RaftConfig.model_validate(RunFolder(folder.run).read_config())
+        config = config.with_values({"generation.max_new_tokens": run_config.generation.max_new_tokens})
+
+    # As in a run, the training tasks help to find which of the measured tasks are related.
+    training = read_part(config, folder.train).values()
+    tasks, groups = take_with_groups(read_part(config, folder.held_out).values(), None, training)
+    return Benchmark(config, folder.held_out.stem, tasks, output, samples=0, groups=groups)
+
+
+def _read_few_shot_tasks(folder: ImproveFolder, config: RaftConfig, output: Path) -> Benchmark:
+    benchmark = _read_test_tasks(folder, config, output)
+    return replace(benchmark, tasks=add_examples(benchmark.tasks, read_part(config, folder.train).values()))
+
+
+def _read_humaneval(count: int, _: ImproveFolder, config: RaftConfig, output: Path) -> Benchmark:
+    tasks = {task.id: task for task in islice(prepare.tasks(HUMANEVAL, "test", None), count)}
+    return Benchmark(with_builtin_verifier(config), HUMANEVAL, tasks, output, samples=0, groups=name_groups(tasks))
+
+
+def _read_builtin_tasks(count: int, _: ImproveFolder, config: RaftConfig, output: Path) -> Benchmark:
+    tasks, groups = take_with_groups(read_tasks(BUILTIN).values(), count)
+    return Benchmark(with_builtin_verifier(config), Path(BUILTIN).stem, tasks, output, samples=0, groups=groups)

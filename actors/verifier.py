@@ -15,6 +15,7 @@ from haloforge.actors.calls import CALL_TIMEOUT_S, STATUS_GROUP, await_result, d
 from haloforge.actors.cluster import Node, check_code, pin_to_node
 from haloforge.core.records import Answer, VerifyResult
 from haloforge.judge.judge import Judge
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.provenance.data_files import Access
 from haloforge.judge.provenance.watching import Relay, announce
 from haloforge.judge.verifiers.custom import CustomCode, install_code
@@ -68,7 +69,7 @@ class VerifierActor:
             The verdicts, the seconds spent, and the files that the user's code has opened.
         """
         start = time.monotonic()
-        is_scored = answers[0].task.is_scored
+        is_scored = get_kind(answers[0].task).is_scored
         batches = [answers] if is_scored else [[answer] for answer in answers]
 
         results: list[VerifyResult] = []

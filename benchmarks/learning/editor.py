@@ -34,6 +34,7 @@ from haloforge.generators.runtimes import PARALLEL_REQUESTS, start_llama_server
 from haloforge.improve.folder import REQUEST_FILE, ImproveFolder
 from haloforge.judge import sandbox
 from haloforge.judge.judge import Judge
+from haloforge.judge.kinds import get_family
 from haloforge.judge.kinds.project.stored import write_project
 from haloforge.judge.kinds.project.suites import SuitePool
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
@@ -147,7 +148,7 @@ def main(folder: Path, improved: Sequence[ImproveFolder]) -> None:
         name = "start" if arm == START else arm.split()[-1]
         scores[arm] = {tasks.stem: measure_gaps(file, tasks, folder / f"{name}-{tasks.stem}.json") for tasks in gaps}
         scores[arm]["HumanEval"] = measure_humaneval(model, folder / f"{name}-HumanEval.json")
-    print_results(scores, {task.id: task.family for file in gaps for task in read_prompts(file)})
+    print_results(scores, {task.id: get_family(task) for file in gaps for task in read_prompts(file)})
 
 
 if __name__ == "__main__":

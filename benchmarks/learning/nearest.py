@@ -20,6 +20,7 @@ from haloforge.data.likeness import jaccard_similarity, list_ngrams
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.jobs.preparation.leaks import drop_leaks
 from haloforge.judge.answers.extract import extract_code
+from haloforge.judge.kinds import get_subject
 from haloforge.judge.tasks.prompts import read_prompts, write_prompts
 from haloforge.run.loop.policy import END_OF_BLOCK
 
@@ -29,11 +30,11 @@ SHORT_ANSWERS = ("--set", "generation.max_new_tokens=384", "--set", f"generation
 
 def add_nearest(task: Task, solved: Mapping[str, str]) -> Task:
     """Put the nearest questions of `solved` and their answers before the task. Its schema comes first, and once."""
-    words = list_ngrams(task.subject, 1)
+    words = list_ngrams(get_subject(task), 1)
     nearest = sorted(solved, key=lambda text: (jaccard_similarity(words, list_ngrams(text, 1)), text))[-EXAMPLES:]
     turns = [turn for text in nearest for turn in (Turn("user", text), Turn("assistant", solved[text]))]
-    turns[0] = Turn("user", task.text.removesuffix(task.subject) + turns[0].text)
-    return replace(task, text=task.subject, before=(*task.before, *turns))
+    turns[0] = Turn("user", task.text.removesuffix(get_subject(task)) + turns[0].text)
+    return replace(task, text=get_subject(task), before=(*task.before, *turns))
 
 
 def read_solutions(result: Path, tasks: Mapping[str, Task]) -> dict[str, str]:
@@ -44,7 +45,7 @@ def read_solutions(result: Path, tasks: Mapping[str, Task]) -> dict[str, str]:
         for answer in RolloutRows(*files).select()
         if answer.result.status == PASSED
     ]
-    return {task.subject: extract_code(one.sample.text, task.language).code.strip() for task, one in right}
+    return {get_subject(task): extract_code(one.sample.text, task.language).code.strip() for task, one in right}
 
 
 def main(model: str, folder: Path) -> None:

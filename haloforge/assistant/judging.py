@@ -13,7 +13,7 @@ from haloforge.assistant.workers import Reply
 from haloforge.core.errors import BadInput
 from haloforge.core.records import PASSED, Answer, Task
 from haloforge.core.texts import read_text
-from haloforge.data.audit import audit
+from haloforge.data.audit import audit, can_mutate
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.replies import has_fences
 from haloforge.judge.importers.typed import open_notebook, read_tests
@@ -84,7 +84,7 @@ def verify_code(submission: Submission, prompt: str, collection: Path | None, al
 def audit_tests(submission: Submission, allow_weak: bool) -> Reply:
     """Report the mutants of the code, and the stock cheats, that pass the tests although they are wrong."""
     answer = submission.read_answer()
-    if answer.task.tests_kind not in ("stdio", "python"):
+    if not can_mutate(answer.task):
         raise BadInput(f"these tests are of kind {answer.task.tests_kind}; only cases and Python tests can be audited")
 
     (finding,) = audit([replace(answer.task, reference=answer.text)], _prepare_judge(answer.task, allow_weak))

@@ -13,6 +13,7 @@ from haloforge.data.likeness import normalise_text
 from haloforge.data.lineage import find_own_roles
 from haloforge.evaluation.rows import parse_sample_row
 from haloforge.jobs.preparation.ancestors import read_history
+from haloforge.judge.kinds import get_kind, get_subject
 from haloforge.judge.tasks.hints import remove_language_hint
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint
@@ -48,7 +49,7 @@ def _read_sampled_prompts(run: Path) -> Iterator[str]:
         for row in RowFile(file).read():
             seen = parse_sample_row(row).seen if "seen" in row else None
             task = Task(id="", text=row["prompt"], images=seen.images if seen else ())
-            subject = remove_language_hint(task.subject)
+            subject = remove_language_hint(get_subject(task))
             yield normalise_text(subject)
             if "\n" in subject:
                 yield _name_query(subject)
@@ -61,13 +62,13 @@ def _began_from_base_model(run: Path) -> bool:
 
 def _was_sampled(task: Task, sampled: set[str]) -> bool:
     """Whether the task's question was asked, in any form of prompt: with or without its context, language or values."""
-    if task.database:
+    if get_kind(task).find_question(task) != task.text:  # a schema precedes it
         return _name_query(remove_language_hint(task.text)) in sampled
 
     # A context and the language follow the question, as paragraphs of their own.
-    paragraphs = map(normalise_text, name_function(task).subject.split("\n\n"))
+    paragraphs = map(normalise_text, get_subject(name_function(task)).split("\n\n"))
     beginnings = accumulate(filter(None, paragraphs), "{} {}".format)
-    return normalise_text(task.subject) in sampled or not sampled.isdisjoint(beginnings)
+    return normalise_text(get_subject(task)) in sampled or not sampled.isdisjoint(beginnings)
 
 
 def _name_query(prompt: str) -> str:

@@ -25,6 +25,7 @@ from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.generators.base import Generator
 from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, digest_schemas, make_bad_rows
 from haloforge.jobs.preparation.tools import offer_tools, try_episode
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import format_placeless_row
@@ -158,7 +159,7 @@ class Benchmark:
 
     def without_bad_rows(self, bad: BadRows) -> Benchmark:
         """Return a copy without the unverifiable tasks that `bad` skips, and with all of its reasons in `left_out`."""
-        if not bad.skip and not any(task.place for task in self.tasks.values()):
+        if not bad.skip and not any(get_kind(task).has_environment for task in self.tasks.values()):
             return replace(self, left_out=bad.reasons)
         arguments = build_verifier_arguments(self.config)
         refused_ids = check_ready(self.config.verifier.type, arguments, [*self.tasks.values()], bad=bad)

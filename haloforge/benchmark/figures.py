@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from haloforge.core.errors import BadInput
 from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, UNDECIDED, Task, VerifiedSample
 from haloforge.evaluation.verified import get_score, group_by_prompt, is_solved, is_solved_leniently
+from haloforge.judge.kinds import get_family, get_kind
 from haloforge.judge.tasks.prompts import compute_content_digest
 from haloforge.run.metrics import name_criterion, ratio
 from haloforge.stats.interval import Estimate, estimate_mean
@@ -79,7 +80,8 @@ def _tells_of_build(answer: VerifiedSample) -> bool:
 def _collect_outcome(task: Task, answers: Sequence[VerifiedSample], has_build_info: bool) -> TaskOutcome:
     greedy = next((answer for answer in answers if answer.sample.temperature == 0), None)
     sampled = [answer for answer in answers if answer is not greedy]
-    is_program = has_build_info and task.tests_kind not in ("answers", "sql")
+    kind = get_kind(task)
+    is_program = has_build_info and "compiled" in kind.figures
     # Results are comparable if their tests are the same, whatever the prompt, so the digest omits the prompt.
     without_prompt = replace(task, text="", before=(), few_shot=())
 
@@ -92,8 +94,8 @@ def _collect_outcome(task: Task, answers: Sequence[VerifiedSample], has_build_in
         repetitive=sum(answer.sample.finish_reason == "repetition" for answer in answers),
         category=str(task.metadata.get("category") or task.metadata.get("difficulty") or ""),
         language=task.language or "",
-        family=task.family if task.place else "",
-        rewards=[get_score(answer, task) for answer in sampled] if task.is_scored else None,
+        family=get_family(task),
+        rewards=[get_score(answer, task) for answer in sampled] if kind.is_scored else None,
         tests=compute_content_digest(without_prompt),
         compiled=sum(answer.result.status in BUILT for answer in sampled) if is_program else None,
         criterion=name_criterion(answers, {answers[0].sample.prompt_id: task}),
@@ -103,12 +105,12 @@ def _collect_outcome(task: Task, answers: Sequence[VerifiedSample], has_build_in
 
     return replace(
         outcome,
-        greedy=get_score(greedy, task) if task.is_scored else is_solved(greedy, task),
+        greedy=get_score(greedy, task) if kind.is_scored else is_solved(greedy, task),
         greedy_cut_off=greedy.sample.is_cut_off,
-        greedy_exact=bool(greedy.result.metadata.get("exact")) if task.place else None,
-        greedy_lenient=is_solved_leniently(greedy) if task.database else None,
+        greedy_exact=bool(greedy.result.metadata.get("exact")) if "exact" in kind.figures else None,
+        greedy_lenient=is_solved_leniently(greedy) if "lenient" in kind.figures else None,
         greedy_compiled=greedy.result.status in BUILT if is_program else None,
-        greedy_human_fix=greedy.result.metadata.get("human_fix") if task.repair else None,
+        greedy_human_fix=greedy.result.metadata.get("human_fix") if "human_fix" in kind.figures else None,
     )
 
 

@@ -18,6 +18,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, Turn
 from haloforge.judge.images import make_white_image
 from haloforge.judge.importers.conversations import parse_sft_row
+from haloforge.judge.kinds import get_family, get_form
 from haloforge.judge.languages import get_title
 from haloforge.judge.profiles import FUNCTION_ENDS, PYTHON_STOP
 from haloforge.judge.tasks.prompts import format_prompt_row, name_function
@@ -120,7 +121,7 @@ def build_question(name: str, task: Task, chat: bool) -> Question:
         chat: whether the model has a chat template.
     """
     builder = QUESTION_BUILDERS.get(name)
-    return builder(task, chat) if builder else (task, task.form)
+    return builder(task, chat) if builder else (task, get_form(task))
 
 
 def add_examples(tasks: Mapping[str, Task], solved: Iterable[Task]) -> dict[str, Task]:
@@ -130,10 +131,10 @@ def add_examples(tasks: Mapping[str, Task], solved: Iterable[Task]) -> dict[str,
     """
     # An example must not reveal an evaluated task, or a project function that an evaluated task was mined from.
     protected = {task.text for task in tasks.values()}
-    protected |= {task.family for task in tasks.values() if task.place}
+    protected |= set(filter(None, map(get_family, tasks.values())))
 
     candidates = [example for example in solved if example.reference and not example.images]
-    usable = [example for example in candidates if protected.isdisjoint((example.text, example.family))]
+    usable = [example for example in candidates if protected.isdisjoint((example.text, get_family(example)))]
     if not usable:
         raise BadInput('--few-shot needs tasks with a "reference", and other ones than are measured, or a run')
     return _prepend_examples(tasks, usable, _write_reference)

@@ -30,6 +30,7 @@ from haloforge.evaluation.abstention import settle_abstentions
 from haloforge.evaluation.verifier_settings import make_judge
 from haloforge.jobs.preparation.tasks import make_bad_rows
 from haloforge.judge.judging import verify_answers
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.provenance.watching import record_data_files
 from haloforge.judge.tasks.answers import RowAnswer
 from haloforge.progress.listeners import show_progress
@@ -119,7 +120,8 @@ def collect_references(tasks: dict[str, Task]) -> list[RowAnswer]:
 
 def _usual_answer(task: Task) -> str | None:
     """Return the expected answer. If several annotators gave one, return the most common."""
-    return Counter(task.solution.answers).most_common(1)[0][0] if task.solution else None
+    answers = get_kind(task).list_answers(task)
+    return Counter(answers).most_common(1)[0][0] if answers else None
 
 
 def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dict[str, Any]:

@@ -25,6 +25,7 @@ from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.tools import require_tool_format
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
@@ -63,7 +64,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
     has_own_limit = "max_new_tokens" in benchmark.config.generation.model_fields_set
     benchmark = benchmark.with_tools()
     config = _fit_settings(benchmark.config, start, stored_form)
-    has_project_tasks = any(task.place for task in benchmark.tasks.values())
+    has_project_tasks = any(get_kind(task).has_forms for task in benchmark.tasks.values())
     config = decide_form(config, start, has_project_tasks)
     benchmark = replace(benchmark, config=config, tasks=apply_form(benchmark.tasks, config))
     trained_on = find_trained_tasks(start, benchmark.tasks)

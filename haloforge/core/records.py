@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal
 
-from haloforge.core.gaps import GAP_KIND, Gap, find_body, find_gap
+from haloforge.core.gaps import Gap, find_body, find_gap
 from haloforge.core.removed_names import refuse_attribute
 
 # Statuses of a verdict (docs/concepts/verifiers.md, "Statuses").
@@ -252,16 +252,9 @@ class LineRepair:
 
 ProjectForm = Literal["auto", "infill", "chat", "quoted"]
 """The prompt format for a project's fill-in-the-middle and function-body tasks (`generation.project_form`)."""
-LINE_TOKENS = 32
-"""The token limit per line for an answer that replaces part of a function, counting one extra line. The limit is raised
-if the original code is longer."""
-MIN_BODY_TOKENS = 128
-"""The smallest token limit for a filled-in function body. Bodies are limited because small models often loop."""
 
-_KIND_OF_FIELD = {
-    "solution": "answers", "place": "project", "database": "sql", "repair": "line_repair", "cases": "stdio",
-}  # fmt: skip
-"""The kind of a Task that is constructed with this field, and without `tests_kind`."""
+_KIND_OF_RECORD = {"solution": "answers", "place": "project", "database": "sql", "repair": "line_repair"}
+"""The fields of a Task that only one kind has. Its constructor needs no `tests_kind` beside them."""
 REWARD_KIND = "reward"
 """The kind of a task that was read for a reward function. Rows never name it. `metadata` holds the whole row."""
 
@@ -308,7 +301,7 @@ class Task:
     tests: str = ""
     """Test code in the answer's language. Depending on `tests_kind`: a main, a test module or file, or statements."""
     tests_kind: str = ""
-    """How an answer is checked (docs/reference/tasks.md); left out, it is stdio where there are cases."""
+    """How an answer is checked (docs/reference/tasks.md); left out, it follows from the other fields."""
     files: dict[str, str] = field(default_factory=dict)
     """A project's other files, by relative path (tests_kind files)."""
     code_path: str | None = None
@@ -352,16 +345,8 @@ class Task:
 
     def __post_init__(self) -> None:
         _mend(self, "text", "tests")
-        if not self.tests_kind:
-            kind = next((kind for name, kind in _KIND_OF_FIELD.items() if getattr(self, name)), "compile_only")
-            object.__setattr__(self, "tests_kind", kind)
-
-    @property
-    def subject(self) -> str:
-        """The content that identifies the task: its prompt without the schema, or the digests of its images."""
-        if self.database:
-            return self.text.removeprefix(self.database.schema)
-        return "\n".join(image.digest for image in self.images) or self.text
+        kind = next((kind for name, kind in _KIND_OF_RECORD.items() if getattr(self, name)), self.tests_kind)
+        object.__setattr__(self, "tests_kind", kind or ("stdio" if self.cases else "compile_only"))
 
     @property
     def conversation(self) -> tuple[Turn, ...]:
@@ -371,32 +356,6 @@ class Task:
     def with_schemas(self, schemas: tuple[str, ...]) -> Task:
         """Return the task with these functions shown to the model, in place of its own."""
         return replace(self, tool_use=replace(self.tool_use, schemas=schemas))
-
-    @property
-    def family(self) -> str:
-        """A key shared by the tasks mined from one function, which reveal each other's answers and so count as one."""
-        return f"{self.metadata.get('source')}/{self.place.path}/{self.place.function}" if self.place else self.id
-
-    @property
-    def form(self) -> Form:
-        """How the task is presented to a model. The answer to a project's task is one code block, and nothing else."""
-        if not self.place:
-            return Form()
-
-        first, last = self.place.lines
-        by_lines = LINE_TOKENS * (last - first + 2)
-        limit = None
-        if self.place.lines != self.place.body and self.place.prefill.endswith("\n"):
-            by_reference = LINE_TOKENS + len((self.reference or "").encode()) // 2
-            limit = max(by_lines, by_reference)
-
-        prefill = self.place.prefill or f"```{self.language}\n"
-        fills_gap = self.metadata.get("category") == GAP_KIND
-        form = Form(prefill=prefill, stop=("\n```\n",), fills_gap=fills_gap, max_tokens=limit)
-        form = form.convert(self.asked_as, self.text, (*self.before, *self.few_shot))
-        if form.gap and form.gap.is_body:
-            return replace(form, max_tokens=max(MIN_BODY_TOKENS, by_lines))
-        return form
 
     @property
     def with_few_shot(self) -> Task:
@@ -422,11 +381,6 @@ class Task:
     def has_checks(self) -> bool:
         """Whether the task has checks. Without any, answers are only compiled."""
         return self.tests_kind != "compile_only"
-
-    @property
-    def is_scored(self) -> bool:
-        """Whether a reward function scores the task's answers, all in one call, instead of passing or failing them."""
-        return self.tests_kind == REWARD_KIND
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,11 +24,13 @@ from haloforge.judge.answers.assemble import assemble_program, find_entry_points
 from haloforge.judge.answers.assemble.gaps import GAPS, find_function, find_functions
 from haloforge.judge.answers.lexing import mask_literals, parse_python
 from haloforge.judge.judge import Judge
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.kinds.program.execution import OutputRunner
-from haloforge.judge.kinds.sql.verifier import SqlVerifier
+from haloforge.judge.kinds.record import Layout
 from haloforge.judge.languages.record import NO_BODY
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.verifiers import Verifier
+from haloforge.judge.verifiers.registry import find_unusable
 
 MIN_SURVIVING_MUTANTS = 3
 """Tests count as too weak only after this many accepted mutants.
@@ -76,10 +78,11 @@ def check_auditable(tasks: Sequence[Task], judge: Judge, bad: BadRows) -> list[A
     No task is refused or skipped because its reference fails: that is what the audit must report.
     """
     with_reference = [task for task in tasks if task.reference]
-    judge.check([task for task in with_reference if task.place])  # given `bad`, it would drop the outdated ones
+    mined = [task for task in with_reference if get_kind(task).has_environment]
+    judge.check(mined)  # given `bad`, it would drop the outdated ones
 
     # A task that a run would refuse is checked without its reference, to see whether that is the only reason.
-    others = [task for task in with_reference if not task.place]
+    others = [task for task in with_reference if not get_kind(task).has_environment]
     with ThreadPoolExecutor(judge.slots) as pool:
         refusals = list(pool.map(judge.explain_unfit, others))
     to_check = [replace(task, reference=None) if why else task for task, why in zip(others, refusals, strict=True)]
@@ -107,7 +110,7 @@ def audit(
     allow_weak = getattr(judge.verifier, "allow_weak", False)
     packages = getattr(judge.verifier, "python_packages", ())
     runner = OutputRunner(judge.slots, allow_weak=allow_weak, python_packages=packages)
-    unusable = SqlVerifier(judge.slots, allow_weak=allow_weak).find_unusable(tasks)
+    unusable = find_unusable(tasks, max_workers=judge.slots, allow_weak=allow_weak)
     gate = Gate(judge.verify)
 
     def audit_one(task: Task) -> AuditFinding:
@@ -117,7 +120,7 @@ def audit(
             finding = _audit_task(task, judge, runner, count)
 
         verdict = finding.reference
-        needs_gate = task.place and count
+        needs_gate = _is_cut_out(task) and count
         if needs_gate and verdict and verdict.status not in UNDECIDED:
             fault = gate.find_fault(task) if verdict.success else REFUSES_REFERENCE
             finding = replace(finding, drop_reason=fault)
@@ -136,7 +139,9 @@ def audit(
 def _audit_task(task: Task, judge: Judge, runner: OutputRunner, count: int) -> AuditFinding:
     if not task.reference:
         return AuditFinding(task.id, None)
-    if task.database:  # SQL: altered copies of the database catch wrong answers, so no mutants are tried
+
+    kind = get_kind(task)
+    if kind.language and kind.layout is None:  # a query, whose verifier catches wrong answers on changed data
         return AuditFinding(task.id, judge.verify(Answer(task.reference, task, as_it_stands=True)))
     if is_project_function(task):
         return _audit_project_function(task, judge, count)
@@ -148,11 +153,11 @@ def _audit_task(task: Task, judge: Judge, runner: OutputRunner, count: int) -> A
         # A run gives no verdicts on a task whose reference fails. As a mere answer, the reference shows how it fails.
         as_answer = judge.verify(Answer(task.reference, without_reference))
         return AuditFinding(task.id, reference_verdict if as_answer.success else as_answer)
-    if reference_verdict.status != PASSED or not count or task.tests_kind not in ("stdio", "python"):
+    if reference_verdict.status != PASSED or not count or not can_mutate(task):
         return AuditFinding(task.id, reference_verdict)
 
     program = assemble_program(task.reference, without_reference)
-    entry_point = next(iter(find_entry_points(without_reference)), "") if task.tests_kind == "python" else ""
+    entry_point = "" if kind.layout is Layout.OUTSIDE else next(iter(find_entry_points(without_reference)), "")
     language = program.language or "python"
     mutants = [*pick_evenly(list_mutants(program.code, language), count)]
     if language == "python":
@@ -183,13 +188,24 @@ def _audit_project_function(task: Task, judge: Judge, count: int) -> AuditFindin
     weaknesses = tuple(
         Weakness(mutant.description, None, mutant.solves_nothing) for mutant, accepted in verdicts if accepted
     )
-    reason = "" if task.place else explain_weak_tests(verdicts)
+    reason = "" if _is_cut_out(task) else explain_weak_tests(verdicts)
     return AuditFinding(task.id, reference_verdict, tried=len(verdicts), weaknesses=weaknesses, drop_reason=reason)
+
+
+def can_mutate(task: Task) -> bool:
+    """Whether inputs can be searched that tell a mutant from the reference: a program's, or a Python function's."""
+    kind = get_kind(task)
+    return kind.layout is Layout.OUTSIDE or kind.language == "python"
+
+
+def _is_cut_out(task: Task) -> bool:
+    """Whether the task was cut out of a larger source, as `data mine` does."""
+    return bool(get_kind(task).locate(task))
 
 
 def is_project_function(task: Task) -> bool:
     """Whether the task asks for one function of a project, or a part of one."""
-    return bool(task.place) or (task.tests_kind == "files" and bool(_find_head(task)))
+    return _is_cut_out(task) or (get_kind(task).layout is Layout.PROJECT and bool(_find_head(task)))
 
 
 def judge_function_mutants(
@@ -204,7 +220,7 @@ def judge_function_mutants(
     head = _find_head(task)
     language = task.language or "python"
     template = "{}\n    {}\n" if language == "python" else "{}{{ {} }}\n"
-    bodies = [] if task.place else list_stub_bodies(head, language)  # for mined tasks, the gate tries the stubs
+    bodies = [] if _is_cut_out(task) else list_stub_bodies(head, language)  # the gate tries a mined task's stubs
     stubs = [Mutant(template.format(head, body), description, solves_nothing=True) for description, body in bodies]
     body_mutants = [change for change in list_mutants(task.reference or "", language) if change.code.startswith(head)]
 
@@ -238,11 +254,8 @@ def _find_head(task: Task) -> str:
     language = task.language or "python"
     source = task.files.get(task.code_path or "", "")
 
-    if place := task.place:
-        start, end = place.lines
-        has_signature = code.count("\n") > end - start + 1
-        head_length = place.body[0] - place.first
-        return "\n".join(code.split("\n")[:head_length]) if has_signature else ""
+    if _is_cut_out(task):
+        return get_kind(task).split_reference(task)[0]
 
     if language in GAPS and GAPS[language] in source:
         functions = find_functions(mask_literals(code, language), language)

@@ -21,6 +21,7 @@ from haloforge.judge.importers.shapes import find_set_format, report_sets
 from haloforge.judge.importers.shapes.image_questions import gather_images
 from haloforge.judge.importers.sources.files import PlacedRow, Row
 from haloforge.judge.importers.sources.sources import find_base_folder, find_source, read_source_rows
+from haloforge.judge.kinds import get_subject
 from haloforge.judge.kinds.project.keys import hide_project_keys
 from haloforge.judge.kinds.project.places import rebase_project
 from haloforge.judge.tasks.bad_rows import BadRows
@@ -132,16 +133,16 @@ def extract_question(row: Row, folder: Path = Path()) -> str:
 
 def _list_questions(row: Row, folder: Path) -> list[str]:
     if images := parse_images(gather_images(row), folder):
-        return [Task("", "", images=images).subject]
+        return [get_subject(Task("", "", images=images))]
     with contextlib.suppress(BadInput):  # SFT rows may name a database that is not on this machine
         if is_sql_row(row):
-            return [parse_task(row, folder).subject]
+            return [get_subject(parse_task(row, folder))]
     with contextlib.suppress(BadInput):
         if answers := list(parse_sft_row(row)):
             last = answers[-1]
             earlier_questions = [turn.text for turn in last.before if turn.role == "user"]
             return [*earlier_questions, last.prompt or last.family]
-    return [parse_task(row, folder, keep_unread=True).subject]
+    return [get_subject(parse_task(row, folder, keep_unread=True))]
 
 
 def parse_for_grouping(row: Row, folder: Path) -> Task:

@@ -10,6 +10,7 @@ from itertools import islice
 from haloforge.core.records import Task, Turn
 from haloforge.data.likeness import join_pairs, normalise_text
 from haloforge.data.overlap import group_problems
+from haloforge.judge.kinds import get_family, get_subject
 from haloforge.judge.tasks.prompts import add_solution
 
 MAX_WORDINGS = 16
@@ -29,7 +30,7 @@ def group_tasks(tasks: Sequence[Task], keeps_templates_together: bool = False) -
     """
     questions = [write_question(task) for task in tasks]
     plain_questions = [normalise_text(question) for question in questions]
-    functions = {index: task.family for index, task in enumerate(tasks) if task.place}
+    functions = {index: family for index, family in enumerate(map(get_family, tasks)) if family}
 
     # Mined tasks share much of their text and many short answers, so they are grouped by their function alone.
     unmined = [index for index in range(len(tasks)) if index not in functions]
@@ -83,7 +84,7 @@ def take_with_groups(
 
 def write_question(task: Task) -> str:
     """Return the text by which tasks are compared. A last message such as "Fix it." does not identify a task."""
-    return join_turns(task.before, task.subject)
+    return join_turns(task.before, get_subject(task))
 
 
 def join_turns(before: Iterable[Turn], last_message: str) -> str:

@@ -20,6 +20,7 @@ from haloforge.core.records import Task
 from haloforge.data.grouping import flatten_reference, join_turns, write_question
 from haloforge.data.likeness import make_sketch, normalise_text
 from haloforge.data.overlap import remove_boilerplate
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.tasks.prompts import name_function
 from haloforge.judge.tasks.sft_rows import SftRow
 
@@ -127,8 +128,9 @@ def _trace_task(task: Task, own_text: str) -> Trace:
     prompt = join_turns(task.before, name_function(task).text)
     if prompt != question and not task.images:  # many pictures share one prompt
         aliases.append(_digest(normalise_text(prompt)))
-    if task.place:
-        aliases.append(_digest(f"{task.place.path}\0{task.place.function}"))
+    location = get_kind(task).locate(task)
+    if location:
+        aliases.append(_digest("\0".join(location)))
 
     cases = "".join(f"{case.stdin}\0{case.expected_stdout}\0" for case in task.cases)
     checks = [_digest(text) for text in (cases, task.tests, flatten_reference(task)) if text]
@@ -137,9 +139,9 @@ def _trace_task(task: Task, own_text: str) -> Trace:
     return Trace(
         question=_digest(normalise_text(question)),
         aliases=aliases,
-        checks=() if task.place else checks,
+        checks=() if location else checks,
         id=_digest(task.id) if task.id else "",
-        sketch="" if task.place else make_sketch(own_text),
+        sketch="" if location else make_sketch(own_text),
     )
 
 

@@ -34,6 +34,7 @@ from haloforge.judge.importers.sources.sources import (
     list_source_files,
     read_source_rows,
 )
+from haloforge.judge.kinds import get_subject
 from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, add_solution, format_prompt_row, parse_prompt
 
@@ -210,7 +211,7 @@ def list_questions(name: str) -> Iterator[tuple[str, str]]:
     """Yield (id, subject) for each task in a set's evaluation splits, or in all splits if it has none."""
     data = find_set(name)
     for split in data.for_evaluation or data.splits:
-        yield from ((f"{name}/{task.id}", task.subject) for task in tasks(name, split))
+        yield from ((f"{name}/{task.id}", get_subject(task)) for task in tasks(name, split))
 
 
 def _find_set_and_split(name: str, split: str | None) -> tuple[DataSet, str]:

@@ -17,6 +17,7 @@ from haloforge.data.files import parse_for_grouping
 from haloforge.data.grouping import group_tasks, write_question
 from haloforge.data.overlap import assign_groups
 from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.kinds import get_family, get_kind
 from haloforge.judge.tasks.prompts import parse_task
 
 TRAINING = 0
@@ -63,7 +64,7 @@ def split_mined_tasks(tasks: Sequence[Task], shares: Sequence[float], seed: int,
         shares: the share of the training part, of the held-out part, and of any further part.
         functions: how many functions the held-out part should come from. Further parts get proportionally many.
     """
-    parts = assign_groups([task.family for task in tasks], shares, seed)
+    parts = assign_groups([_get_group(task) for task in tasks], shares, seed)
     sizes = {part: parts.count(part) for part in range(HELD_OUT, len(shares))}
     if functions and shares[HELD_OUT]:
         target_counts = {part: math.ceil(functions * shares[part] / shares[HELD_OUT]) for part in sizes}
@@ -87,9 +88,9 @@ def _move_functions(
     They are sampled at random, because choosing the smallest functions would choose the easiest. A function with too
     many tasks for the remaining budget is skipped.
     """
-    part_of = {task.family: part for task, part in zip(tasks, parts, strict=True)}
+    part_of = {_get_group(task): part for task, part in zip(tasks, parts, strict=True)}
     function_counts = Counter(part_of.values())
-    task_counts = Counter(task.family for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
+    task_counts = Counter(_get_group(task) for task, part in zip(tasks, parts, strict=True) if part == TRAINING)
     missing = sum(max(0, count - function_counts[part]) for part, count in target_counts.items())
 
     budget = MAX_MOVED_TASKS * task_counts.total()
@@ -108,7 +109,7 @@ def _move_functions(
         function_counts[emptiest_part] += 1
         budget -= task_counts[family]
         candidates.remove(family)
-    return [part_of[task.family] for task in tasks]
+    return [part_of[_get_group(task)] for task in tasks]
 
 
 def _trim_part(tasks: Sequence[Task], parts: Sequence[int], trimmed: int, size: int, seed: int) -> list[int]:
@@ -118,23 +119,20 @@ def _trim_part(tasks: Sequence[Task], parts: Sequence[int], trimmed: int, size: 
     seen = Counter[str]()
     rank = {}
     for index in indices:
-        seen[tasks[index].family] += 1
-        rank[index] = seen[tasks[index].family]
+        seen[_get_group(tasks[index])] += 1
+        rank[index] = seen[_get_group(tasks[index])]
 
     surplus = set(sorted(indices, key=rank.__getitem__)[size:])
     return [SURPLUS if index in surplus else part for index, part in enumerate(parts)]
 
 
+def _get_group(task: Task) -> str:
+    return get_family(task) or task.id
+
+
 def _find_answer(task: Task) -> str:
     """Return the task's reference, or only its body if it is a whole function."""
-    lines = (task.reference or "").rstrip().split("\n")
-    if place := task.place:
-        start, end = place.lines
-        is_whole_function = len(lines) > end - start + 1
-        if is_whole_function:
-            body_start, body_end = place.body
-            lines = lines[body_start - place.first : body_end - place.first + 1]
-    return "\n".join(lines)
+    return get_kind(task).split_reference(task)[1]
 
 
 class ShownCode:

@@ -19,6 +19,7 @@ from haloforge.core.records import (
     VerifyResult,
     is_abstention,
 )
+from haloforge.judge.kinds import get_kind
 
 
 def choose_floor(start_rewards: Iterable[float]) -> float:
@@ -40,7 +41,7 @@ def settle_abstention(result: VerifyResult, task: Task, floor: float) -> VerifyR
     """Replace an abstention by the verdict that it counts as."""
     if not is_abstention(result.status, result.trust):
         return result
-    if task.is_scored:
+    if get_kind(task).is_scored:
         return replace(result, status=SCORED, reward=floor)
     return replace(result, status=WRONG_ANSWER, reward=0.0)
 

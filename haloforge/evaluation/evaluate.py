@@ -21,6 +21,7 @@ from haloforge.evaluation.grading import Grader
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.sampling import Rollout, RolloutRunner
 from haloforge.generators.base import Generator
+from haloforge.judge.kinds import get_form
 from haloforge.progress.stages import ListenerGroup, ProgressListener, Stage
 
 log = logging.getLogger("haloforge")
@@ -90,5 +91,5 @@ def make_requests(
                 temperature=temperature if index else 0.0,
                 max_new_tokens=max_new_tokens,
                 top_p=top_p,
-                form=forms[task.id] if forms else task.form,
+                form=forms[task.id] if forms else get_form(task),
             )

@@ -13,6 +13,7 @@ from haloforge.core.records import Answer, Sample, Task, TrlCompletion, VerifyRe
 from haloforge.evaluation.verifier_settings import make_judge
 from haloforge.judge.judge import Judge
 from haloforge.judge.judging import MAX_FAULT_SHARE, FaultCounter
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.progress.busy_clock import BusyClock
 
@@ -43,7 +44,7 @@ class Grader:
 
     async def grade(self, batch: Sequence[Sample], task: Task) -> list[VerifyResult]:
         """Return the verdict on one sample, or a reward function's scores of all samples of a task."""
-        if task.is_scored:
+        if get_kind(task).is_scored:
             return await self.verifier.score_batch([self.make_scored_answer(sample, task) for sample in batch])
 
         (sample,) = batch

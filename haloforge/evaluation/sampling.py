@@ -22,6 +22,7 @@ from haloforge.evaluation.grading import Grader
 from haloforge.evaluation.rows import RolloutRows, count_verdict
 from haloforge.generators.base import Generator, NoAnswer
 from haloforge.judge.judging import FaultCounter, fill_slots
+from haloforge.judge.kinds import get_kind
 from haloforge.progress.busy_clock import BusyClock
 from haloforge.progress.stages import Stage
 
@@ -174,7 +175,7 @@ class _Filling:
         ids = [request.id for request in requests]
         self.asked += ids
         # A reward function scores a task's samples together. Any other verifier takes them one by one.
-        batches = [ids] if requests[0].task.is_scored else [[id_] for id_ in ids]
+        batches = [ids] if get_kind(requests[0].task).is_scored else [[id_] for id_ in ids]
 
         by_id = dict(zip(ids, requests, strict=True))
         for batch in batches:

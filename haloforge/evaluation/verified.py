@@ -9,6 +9,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
 
 from haloforge.core.records import COMPILED, PASSED, SCORED, UNDECIDED, Task, VerifiedSample
+from haloforge.judge.kinds import get_kind
 from haloforge.stats.outcomes import Outcome, make_outcomes
 
 
@@ -45,7 +46,7 @@ def find_good(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> 
     for id_, group in group_by_prompt(select_decided(verified)).items():
         scores = [get_score(judged, tasks[id_]) for judged in group]
         # `statistics.mean` is exact. With a rounded mean, equal rewards could all lie above it.
-        threshold = statistics.mean(scores) if tasks[id_].is_scored else 0.0
+        threshold = statistics.mean(scores) if get_kind(tasks[id_]).is_scored else 0.0
         good_ids |= {judged.sample.id for judged, score in zip(group, scores, strict=True) if score > threshold}
     return good_ids
 

@@ -25,6 +25,7 @@ from haloforge.generators.episodes import open_local_tools
 from haloforge.generators.runtimes import LlamaCppGenerator, OnnxGenerator
 from haloforge.generators.token_episodes import EpisodeGenerator
 from haloforge.jobs.preparation.lengths import check_lengths
+from haloforge.judge.kinds import get_form
 from haloforge.model.rendering import load_tokenizer, render_task
 from haloforge.model.vision import count_max_images
 from haloforge.progress.listeners import show_progress
@@ -99,14 +100,16 @@ async def _open_generator(
     generation = config.generation
     if form == "gguf":
         tokenizer = load_tokenizer(model, template=config.model.template)
-        longest_prompt = max(len(render_task(tokenizer, task, generation.system_prompt, task.form)) for task in tasks)
+        longest_prompt = max(
+            len(render_task(tokenizer, task, generation.system_prompt, get_form(task))) for task in tasks
+        )
         generator = LlamaCppGenerator(written, model, config, longest_prompt + generation.max_new_tokens)
         yield generator, generator.at_once
         return
 
     from haloforge.engine.local import make_local_engine
 
-    longest_prompt = check_lengths(config, str(model), tasks, [task.form for task in tasks]).longest_tokens
+    longest_prompt = check_lengths(config, str(model), tasks, [get_form(task) for task in tasks]).longest_tokens
     settings = EngineSettings(
         model_dir=str(written),
         max_model_len=longest_prompt + generation.max_new_tokens + 1,

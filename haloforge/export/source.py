@@ -23,6 +23,7 @@ from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.run_store import read_held_out
 from haloforge.jobs.preparation.tasks import read_tasks_for
 from haloforge.jobs.preparation.tools import offer_tools
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.tasks.prompts import finish_prompt, name_function
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_json_object
@@ -114,7 +115,7 @@ def find_source(name: str, prompts: str | None, max_tasks: int, config: RaftConf
 
 
 def _decide_form(source: ExportSource) -> ExportSource:
-    config = decide_form(source.config, source.start, any(task.place for task in source.tasks.values()))
+    config = decide_form(source.config, source.start, any(get_kind(task).has_forms for task in source.tasks.values()))
     validation = source.validation and _decide_form(source.validation)
     return replace(source, config=config, tasks=apply_form(source.tasks, config), validation=validation)
 

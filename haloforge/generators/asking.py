@@ -20,6 +20,7 @@ from haloforge.core.records import SampleRequest, Task
 from haloforge.judge.answers.extract import remove_thoughts
 from haloforge.judge.images import read_image
 from haloforge.judge.importers.guesses.plain import format_calls
+from haloforge.judge.kinds import get_form, get_kind
 from haloforge.judge.messages import format_server_messages
 from haloforge.model.infill_cutting import cut_middle
 from haloforge.model.plain_format import PLAIN_STOP
@@ -61,7 +62,7 @@ class Asker:
         text = reply.text + format_calls({"tool_calls": reply.calls})
 
         # A trainer's reward function sees the thought, which many servers take out of the text.
-        if request.task.is_scored and reply.thought:
+        if get_kind(request.task).is_scored and reply.thought:
             is_unfinished = reply.error == CUT_OFF and not text
             text = f"<think>{reply.thought}" if is_unfinished else f"<think>{reply.thought}</think>{text}"
         return replace(reply, text=text)
@@ -117,7 +118,7 @@ class Asker:
         return _blame_early_end(reply, request.max_new_tokens)
 
     async def _fill(self, request: SampleRequest, route: str, gap: Gap) -> Reply:
-        form = replace(request.task, asked_as="infill").form
+        form = get_form(replace(request.task, asked_as="infill"))
         limit = form.limit_tokens(request.max_new_tokens)
         sampling = self._describe_sampling(request, form.stop)
         reply = await self.client.fill(route, gap.before, gap.after, max_tokens=limit, **sampling)
@@ -139,7 +140,7 @@ class Asker:
 
 def find_fillable_gap(task: Task) -> Gap | None:
     """Return the task's missing span or function body, if fill-in-the-middle can be used for it."""
-    form = replace(task, asked_as="infill").form
+    form = get_form(replace(task, asked_as="infill"))
     return form.gap if form.infills else None
 
 

@@ -19,6 +19,7 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ENVIRONMENT_LOST, TOO_MANY_CALLS, Episode, Task, ToolCall, Turn
 from haloforge.judge.importers.guesses.tool_use import parse_calls
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.messages import format_messages
 from haloforge.judge.tools.definitions import ToolSettings
 from haloforge.judge.tools.results import MALFORMED, ToolResult, report_failure
@@ -105,7 +106,7 @@ async def play_episode(player: Player, tools: Tools, task: Task, max_calls: int)
                 report = last_report
 
     failures = Counter(result.failure for result in results if result.failure)
-    messages = _format_as_trl(turns, results if task.is_scored else ())
+    messages = _format_as_trl(turns, results if get_kind(task).is_scored else ())
     episode = Episode(messages, len(results), dict(failures), observation, report.reward, report.attributes)
     return Played(episode, message.text, finish_reason)
 

@@ -17,6 +17,7 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import RunStopped
 from haloforge.core.records import Form, Sample, SampleRequest
 from haloforge.generators.base import make_sample
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.messages import format_messages
 from haloforge.model import rendering
 from haloforge.model.infill_cutting import cut_middle
@@ -62,7 +63,7 @@ class RuntimeGenerator(ABC):
 
         loop = asyncio.get_running_loop()
         text, ids, is_cut_off = await loop.run_in_executor(self._threads, self._complete, request, prompt, limit, stop)
-        if request.task.is_scored:  # a reward may read the thought, whose marks a runtime's text can lack
+        if get_kind(request.task).is_scored:  # a reward may read the thought, whose marks a runtime's text can lack
             text = rendering.decode_answer(tokenizer, ids)
 
         if form.gap:
@@ -133,8 +134,8 @@ class LlamaCppGenerator(RuntimeGenerator):
         """The chat route takes tool calls out of the answer's text, and the thought, which a reward may read."""
         task = request.task
         has_tools = task.tool_use.schemas or any(turn.calls for turn in task.conversation)
-        has_form = task.place or request.form != Form()
-        return bool(self._tokenizer.chat_template) and not (has_form or has_tools or task.is_scored)
+        has_form = get_kind(task).has_forms or request.form != Form()
+        return bool(self._tokenizer.chat_template) and not (has_form or has_tools or get_kind(task).is_scored)
 
     def _check(self, reply: Any) -> Any:
         if "choices" not in reply:

@@ -14,6 +14,7 @@ from typing import Protocol
 
 from haloforge.core.errors import RunStopped
 from haloforge.core.records import INFRA_ERROR, SCORED, Answer, VerifyResult
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.tasks.prompts import compute_content_digest
 from haloforge.judge.verdicts.cache import VerdictCache
 
@@ -83,14 +84,14 @@ def split_into_batches(answers: Iterable[Answer]) -> list[list[Answer]]:
     """Group the answers that a reward function scores by task. Any other answer is a batch of one."""
     batches: dict[str | int, list[Answer]] = {}
     for number, answer in enumerate(answers):
-        key = compute_content_digest(answer.task) if answer.task.is_scored else number
+        key = compute_content_digest(answer.task) if get_kind(answer.task).is_scored else number
         batches.setdefault(key, []).append(answer)
     return list(batches.values())
 
 
 async def judge_batch(batch: Sequence[Answer], judge: AnswerJudge, cache: VerdictCache) -> list[VerifyResult]:
     """Return the verdicts on a batch from `split_into_batches`. A reward function's scores are never cached."""
-    if batch[0].task.is_scored:
+    if get_kind(batch[0].task).is_scored:
         return await judge.score_batch(batch)
     return [await cache.judge(answer, partial(judge.judge_answer, answer)) for answer in batch]
 

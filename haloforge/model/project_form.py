@@ -13,6 +13,7 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import write_text
 from haloforge.core.records import ProjectForm, Task
+from haloforge.judge.kinds import get_kind
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.metadata import read_model_record
 
@@ -50,7 +51,7 @@ def set_form(config: ConfigT, form: ProjectForm) -> ConfigT:
 def apply_form(tasks: Mapping[str, Task], config: RaftConfig) -> dict[str, Task]:
     """Return the tasks, with those from a project set to the config's form. Call `decide_form` first."""
     form = config.generation.project_form
-    return {id_: replace(task, asked_as=form) if task.place else task for id_, task in tasks.items()}
+    return {id_: replace(task, asked_as=form) if get_kind(task).has_forms else task for id_, task in tasks.items()}
 
 
 def read_form(start: StartPoint) -> ProjectForm:

@@ -27,13 +27,14 @@ from haloforge.evaluation.verified import (
     is_solved_leniently,
     select_decided,
 )
+from haloforge.judge.kinds import get_kind
 from haloforge.run.folders.statistics import REWARD, CycleEntry, EpisodeFigures, Evaluation
 from haloforge.stats.interval import estimate_mean
 
 
 def name_criterion(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> str:
     """Name the status that is a success on these prompts: passed, compiled, or mixed if they differ in it."""
-    if any(task.is_scored for task in tasks.values()):
+    if any(get_kind(task).is_scored for task in tasks.values()):
         return REWARD
 
     # The user's own verifier, or one with test cases of its own, also tests the tasks that have none.
@@ -111,7 +112,7 @@ def _count(names: Iterable[str | None]) -> dict[str, int]:
 
 
 def _compute_compile_rate(decided: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> float | None:
-    programs = [judged.result for judged in decided if tasks[judged.sample.prompt_id].tests_kind != "answers"]
+    programs = [judged.result for judged in decided if get_kind(tasks[judged.sample.prompt_id]).is_code]
 
     # A custom verifier that only reports pass or fail says nothing about compiling.
     if all(result.level == "custom" and result.status not in (COMPILED, COMPILE_ERROR) for result in programs):
@@ -135,7 +136,7 @@ def list_prompt_rewards(
     for id_, count in counts.items():
         task = tasks[id_]
         group = groups.get(id_, [])
-        if not task.is_scored:
+        if not get_kind(task).is_scored:
             finished = [judged for judged in group if judged.sample.finish_reason == "stop"]
             rewards.append(sum(get_score(judged, task) for judged in finished) / count)
         elif group:

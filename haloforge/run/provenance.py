@@ -12,6 +12,7 @@ from haloforge.core.records import Task
 from haloforge.core.sealing import seal_secrets
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.judge.code_digest import digest_tools_code
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.provenance import Changes, Provenance, digest_values
 from haloforge.judge.tasks.prompts import format_placeless_row
 from haloforge.judge.tools import built_in
@@ -50,13 +51,13 @@ def digest_prompt(task: Task, config: RaftConfig) -> str:
     """Hash all of a task that can reach the model, directly or through a tool."""
     shown: list[object] = [task.id, task.conversation, task.few_shot, task.tool_use.schemas]
     shown += [image.digest for image in task.images]
-    if task.place:
-        shown.append(task.place.prefill)
+    kind = get_kind(task)
+    shown += kind.list_shown(task)
 
     if config.episodes.environment:  # its `reset` gets the whole row
         shown.append(_digest_task(task))
-    elif config.episodes.tools and task.database:
-        shown.append(task.database.digest)
+    elif config.episodes.tools and (data_key := kind.identify_data(task)):
+        shown.append(data_key)
     return digest_values(*shown)
 
 

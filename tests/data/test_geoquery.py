@@ -14,6 +14,7 @@ from haloforge.data import geoquery
 from haloforge.data.prepare import prepare_data
 from haloforge.jobs.preparation.leaks import drop_leaks, refuse_leaked_answers
 from haloforge.jobs.preparation.tasks import add_few_shot, read_few_shot
+from haloforge.judge.kinds import get_subject
 from haloforge.judge.tasks.prompts import read_prompts
 from tests.support.shop import write_database
 
@@ -35,7 +36,7 @@ def test_the_pinned_files_are_fetched_once_and_their_variables_filled(tmp_path, 
     (remote / geoquery.QUESTIONS).unlink()
     prepare_data("geoquery", tmp_path / "test.jsonl", split="test")
     (task,) = read_prompts(tmp_path / "test.jsonl")
-    assert (task.subject, task.reference) == ("in Oslo", "SELECT name FROM customers WHERE city = 'Oslo';")
+    assert (get_subject(task), task.reference) == ("in Oslo", "SELECT name FROM customers WHERE city = 'Oslo';")
 
 
 @pytest.mark.long

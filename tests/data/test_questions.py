@@ -10,6 +10,7 @@ import pytest
 from haloforge.core import texts
 from haloforge.core.errors import BadInput
 from haloforge.data.questions import ShownDatabase, read_questions
+from haloforge.judge.kinds import get_subject
 from tests.support.shop import write_database
 
 NAMES, CITIES = "SELECT name FROM customers", "SELECT city FROM customers"
@@ -20,7 +21,7 @@ def convert(tmp_path, home):
     def convert(content, name="questions.csv"):
         (tmp_path / name).write_bytes(content.encode() if isinstance(content, str) else content)
         tasks = read_questions(tmp_path / name, database)
-        return [(task.subject, task.reference, *task.database.other_references) for task in tasks]
+        return [(get_subject(task), task.reference, *task.database.other_references) for task in tasks]
 
     database = ShownDatabase(write_database(tmp_path / "shop.db"))
     return convert

@@ -8,6 +8,7 @@ import random
 import pytest
 from typer.testing import CliRunner
 
+from haloforge.judge.kinds import get_family
 from haloforge.judge.tasks.prompts import read_prompts
 from tests.support.cli import app
 
@@ -34,7 +35,7 @@ def test_a_function_stays_together_and_no_training_prompt_shows_a_held_out_answe
     assert f"{45 - len(measured)} rows are left out" in said
     free = [row["id"] for row in rows if not any(row["reference"].strip() in task.text for task in trained)]
     assert [task.id for task in measured] == [id_ for id_ in free if id_ not in {task.id for task in trained}]
-    assert {task.family for task in trained}.isdisjoint(task.family for task in measured)
+    assert {get_family(task) for task in trained}.isdisjoint(get_family(task) for task in measured)
     assert {task.place.project for task in (*trained, *measured)} == {str(tmp_path / "tasks.project/1.zip")}
 
 
@@ -49,12 +50,12 @@ def test_held_out_tasks_are_spread_over_more_functions_for_at_most_a_fifth_of_th
 
     _, plain_trained, plain_measured = split()
     said, trained, measured = split(f"--functions={wanted}")
-    functions = {task.family for task in measured}
-    assert len({task.family for task in plain_measured}) < min(wanted, 16) <= len(functions) <= wanted
-    assert functions.isdisjoint(task.family for task in trained)
+    functions = {get_family(task) for task in measured}
+    assert len({get_family(task) for task in plain_measured}) < min(wanted, 16) <= len(functions) <= wanted
+    assert functions.isdisjoint(get_family(task) for task in trained)
     assert len(measured) == len(plain_measured)
     assert len(trained) >= 0.8 * len(plain_trained)
-    assert len({task.family for task in trained}) >= 2 / 3 * len({task.family for task in plain_trained})
+    assert len({get_family(task) for task in trained}) >= 2 / 3 * len({get_family(task) for task in plain_trained})
     assert f"{len(rows) - len(trained) - len(measured)} rows are left out: their functions" in said
 
 
@@ -66,8 +67,8 @@ def test_with_functions_validation_keeps_its_size_and_the_held_out_ones_are_not_
     words = ["data", "split", str(tmp_path / "tasks.jsonl"), "--held-out=0.04", "--validation=0.02", "--functions=24"]
     assert CliRunner().invoke(app, words).exit_code == 0
     held_out, validation = (read_prompts(tmp_path / f"{name}.jsonl") for name in ("heldout", "validation"))
-    assert (len(validation), len({task.family for task in validation})) == (14, 12)
-    assert len({task.family for task in held_out if int(task.place.function[1:]) % 2}) > 6
+    assert (len(validation), len({get_family(task) for task in validation})) == (14, 12)
+    assert len({get_family(task) for task in held_out if int(task.place.function[1:]) % 2}) > 6
 
 
 def test_validation_tasks_are_a_third_part_whose_answers_are_not_shown_either(tmp_path):

@@ -27,6 +27,7 @@ from haloforge.engine.sync_check import check_sync
 from haloforge.export import check, job, llama_cpp
 from haloforge.export.source import find_source
 from haloforge.hardware.packages import read_pins
+from haloforge.judge.kinds import get_form
 from haloforge.model.architectures import SUPPORT, name_architecture
 from haloforge.model.known import list_models
 from haloforge.model.metadata import read_json_object
@@ -87,7 +88,7 @@ class Family:
 
     @cached_property
     def examples(self):
-        rendered = (render_example(self.tokenizer, QUESTION, ANSWER, form=task.form) for task in TASKS.values())
+        rendered = (render_example(self.tokenizer, QUESTION, ANSWER, form=get_form(task)) for task in TASKS.values())
         return [TrainingExample("", tuple(prompt), tuple(answer)) for prompt, answer in rendered]
 
     @cached_property
@@ -222,7 +223,8 @@ def test_vllm_serves_the_update_and_gives_the_answer(family, request):
         template=ModelBlock().template,
     )
     requests = [
-        SampleRequest(task.id, Task(task.id, QUESTION), 1, 0, 0, 0.0, 64, form=task.form) for task in TASKS.values()
+        SampleRequest(task.id, Task(task.id, QUESTION), 1, 0, 0, 0.0, 64, form=get_form(task))
+        for task in TASKS.values()
     ]
     packages = request.getfixturevalue("torchvision") if lacks_torchvision else None
     exact, served, samples = serve_in_new_process(engine, family.adapter, family.examples, requests, packages)

@@ -7,9 +7,10 @@ import asyncio
 import pytest
 
 from haloforge.config import RaftConfig
-from haloforge.core.records import LINE_TOKENS, Place, Task
+from haloforge.core.records import Place, Task
 from haloforge.evaluation.evaluate import make_requests
 from haloforge.generators.runtimes import Completion, RuntimeGenerator
+from haloforge.judge.kinds.project.kind import LINE_TOKENS
 from tests.support.tiny_models import build_model
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typer.testing import CliRunner
 
 import haloforge
+from haloforge.judge.kinds import get_subject
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import get_verifier
 from tests.support.cli import app
@@ -24,4 +25,4 @@ def test_improve_splits_the_questions_and_measures_with_their_database(fake, tmp
     task = read_prompts(tmp_path / "out/heldout.jsonl")[0]
     assert get_verifier("auto").verify(task.reference, task).success
     call = result.stdout.splitlines()[-1]
-    assert eval(call, {"haloforge": haloforge, "question": task.subject}) == task.text
+    assert eval(call, {"haloforge": haloforge, "question": get_subject(task)}) == task.text

@@ -8,6 +8,7 @@ import pytest
 
 from haloforge.core.records import Form, Place, Task
 from haloforge.judge.importers.conversations import parse_sft_row
+from haloforge.judge.kinds import get_form
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.model.infill import INFILL_FORMATS, find_infill_format
 from haloforge.model.rendering import find_stop_token_ids, render_example, render_prompt
@@ -34,9 +35,9 @@ def build(folder, marks=INFILL_FORMATS[0], chat=False, eos=None):
 @pytest.mark.parametrize("marks", INFILL_FORMATS, ids=["qwen", "starcoder", "deepseek"])
 def test_a_base_model_is_asked_and_trained_in_its_own_format(tmp_path, marks):
     tokenizer = build(tmp_path, marks)
-    asked = render_prompt(tokenizer, GAP.text, "Be brief.", form=GAP.form)
+    asked = render_prompt(tokenizer, GAP.text, "Be brief.", form=get_form(GAP))
     assert tokenizer.decode(asked) == f"{marks.prefix}def f(n):\n{marks.suffix}\n    return m\n{marks.middle}"
-    assert render_prompt(tokenizer, GAP.text, form=replace(GAP.form, prefill="")) == asked
+    assert render_prompt(tokenizer, GAP.text, form=replace(get_form(GAP), prefill="")) == asked
     (row,) = parse_sft_row(format_prompt_row(GAP))
     prompt, answer = render_example(tokenizer, row.prompt, row.completion, form=row.form)
     assert (prompt, tokenizer.decode(answer)) == (asked, "    if n:\n        m = n<|endoftext|>")
@@ -49,14 +50,14 @@ def test_a_base_model_is_asked_and_trained_in_its_own_format(tmp_path, marks):
 )
 def test_only_a_whole_body_gets_the_whole_budget_of_tokens(lines, reference, limit):
     task = replace(GAP, reference=reference, place=replace(GAP.place, lines=lines))
-    assert (task.form.limit_tokens(384), task.form.limit_tokens(20)) == (limit, 20)
+    assert (get_form(task).limit_tokens(384), get_form(task).limit_tokens(20)) == (limit, 20)
 
 
 @pytest.mark.parametrize(("last", "form", "limit"), [(3, "infill", 128), (8, "infill", 224), (3, "quoted", 384)])
 def test_a_body_that_is_filled_in_gets_tokens_by_its_lines(last, form, limit):
     place = Place("p", "a.py", "f", 2, (3, last), (3, last), "```python\ndef f(n):")
     task = Task("body", "```python\ndef f(n):\n```", "python", tests_kind="project", place=place, asked_as=form)
-    assert task.form.limit_tokens(384) == limit
+    assert get_form(task).limit_tokens(384) == limit
 
 
 def test_a_base_model_with_a_chat_template_has_the_format_and_its_chat_model_has_not(tmp_path):
@@ -68,7 +69,7 @@ def test_a_base_model_with_a_chat_template_has_the_format_and_its_chat_model_has
 def test_other_tasks_and_models_learn_the_tokens_that_sampling_begins_with(tmp_path):
     repair = replace(GAP, metadata={"category": "repair"})
     for tokenizer, task in ((build(tmp_path), repair), (build(tmp_path, chat=True, eos="<|im_end|>"), GAP)):
-        asked = render_prompt(tokenizer, task.text, form=task.form)
+        asked = render_prompt(tokenizer, task.text, form=get_form(task))
         (row,) = parse_sft_row(format_prompt_row(task))
         prompt, answer = render_example(tokenizer, row.prompt, row.completion, form=row.form)
         assert (prompt + answer)[: len(asked)] == asked

@@ -14,6 +14,7 @@ from haloforge.core.records import Place, Sample, Task, Turn
 from haloforge.engine.requests import cut_sample
 from haloforge.jobs.preparation.sft import prepare_sft
 from haloforge.judge.importers.conversations import parse_sft_row
+from haloforge.judge.kinds import get_form
 from haloforge.judge.tasks.prompts import format_prompt_row
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.infill import INFILL_FORMATS
@@ -56,7 +57,7 @@ def render_training(tokenizer, task):
     (row,) = parse_sft_row(format_prompt_row(task))
     row = row.convert(task.asked_as)
     prompt, answer = render_example(tokenizer, row.prompt, row.completion, None, row.before, row.form)
-    assert prompt == render_prompt(tokenizer, task.text, None, task.before, task.form), "trained as it is asked"
+    assert prompt == render_prompt(tokenizer, task.text, None, task.before, get_form(task)), "trained as it is asked"
     return tokenizer.decode(prompt), tokenizer.decode(answer)
 
 
@@ -85,9 +86,9 @@ def test_by_chat_a_model_goes_on_from_the_code_before_the_gap_and_learns_no_end_
 
 def test_few_shot_examples_need_the_chat_form_and_repairs_keep_theirs():
     examples = (Turn("user", "a"), Turn("assistant", "b"))
-    assert not any(task.form.infills for task in (replace(GAP, before=examples), replace(BODY, few_shot=examples)))
+    assert not any(get_form(task).infills for task in (replace(GAP, before=examples), replace(BODY, few_shot=examples)))
     repair = replace(GAP, metadata={"category": "repair"})
-    assert repair.form == replace(repair, asked_as="quoted").form
+    assert get_form(repair) == get_form(replace(repair, asked_as="quoted"))
 
 
 @pytest.mark.parametrize(
@@ -100,8 +101,8 @@ def test_few_shot_examples_need_the_chat_form_and_repairs_keep_theirs():
     ],
 )
 def test_a_sample_keeps_only_the_tokens_of_the_code_that_is_verified(tokenizer, task, written, kept, reason):
-    asked, ids = render_prompt(tokenizer, task.text, form=task.form), tokenizer.encode(written)
-    cut = cut_sample(Sample("s", "t", 0, 0, "", tuple(asked), tuple(ids), "length"), task.form, tokenizer, [])
+    asked, ids = render_prompt(tokenizer, task.text, form=get_form(task)), tokenizer.encode(written)
+    cut = cut_sample(Sample("s", "t", 0, 0, "", tuple(asked), tuple(ids), "length"), get_form(task), tokenizer, [])
     assert (cut.text, cut.finish_reason) == (f"```{task.language}\n{kept}\n```", reason)
     code, end, _ = tokenizer.decode(cut.token_ids).partition("<|endoftext|>")
     assert (code.rstrip(), bool(end)) == (kept, reason == "stop")

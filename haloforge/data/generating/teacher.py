@@ -40,6 +40,8 @@ from haloforge.evaluation.sampling import RolloutRunner
 from haloforge.generators.base import NoAnswer, make_sample
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.judge import Judge
+from haloforge.judge.kinds import get_family, get_form, get_kind, get_subject
+from haloforge.judge.kinds.record import Layout
 from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, finish_prompt
 from haloforge.migrations.teacher import warn_of_told_answers
@@ -78,13 +80,15 @@ def find_teacher(backend: str, model: str | None, url: str | None) -> Backend:
 
 def choose_tasks(tasks: Sequence[Task], held_out: Sequence[Task], left_out: Counter[str]) -> list[Task]:
     """Return the tasks that a teacher may be asked, and count the others by reason in `left_out`."""
-    held_out_texts = [(task.id, task.subject) for task in held_out]
-    leaks = {leak.text_index for leak in find_leaks([task.subject for task in tasks], held_out_texts, one_author=True)}
-    held_out_functions = {task.family for task in held_out if task.place}
+    held_out_texts = [(task.id, get_subject(task)) for task in held_out]
+    leaks = {
+        leak.text_index for leak in find_leaks([get_subject(task) for task in tasks], held_out_texts, one_author=True)
+    }
+    held_out_functions = set(map(get_family, held_out)) - {""}
 
     chosen = []
     for index, task in enumerate(tasks):
-        if index in leaks or task.family in held_out_functions:
+        if index in leaks or get_family(task) in held_out_functions:
             left_out["it is held out, or like a task that is"] += 1
         elif task.origin.is_measured or task.metadata.get(EVALUATION_KEY):
             left_out["it is for evaluation only"] += 1
@@ -223,8 +227,8 @@ class Teacher:
     def _keep(self, task: Task, text: str, thought: str, tries: int) -> None:
         messages = format_messages((*task.before, Turn("user", task.text), Turn("assistant", text)))
         row = {"id": task.id, "teacher": self._backend.model, "tries": tries, "messages": messages}
-        if task.place:
-            row |= {"category": task.metadata.get("category"), "prefill": task.form.prefill}
+        if get_kind(task).has_forms:
+            row |= {"category": task.metadata.get("category"), "prefill": get_form(task).prefill}
         if thought:
             row[THOUGHT_KEY] = thought
             self._has_thoughts = True
@@ -237,19 +241,20 @@ def _write_prompt(task: Task, failures: Sequence[str]) -> tuple[str, str]:
     """Return the system prompt and the question for a try after these failures."""
     if task.before:
         system = task.before[0].text
-    elif task.solution:
+    elif not get_kind(task).is_code:
         system = FINAL_ANSWER_SYSTEM
     else:
         system = SYSTEM
 
-    shown_failures = () if task.solution else failures  # to say that "yes" is wrong would give away "no"
-    prefill = f"\n\nBegin your answer with:\n{task.form.prefill}" if task.form.prefill else ""
+    # To say that "yes" is wrong would give away "no".
+    shown_failures = () if get_kind(task).list_answers(task) else failures
+    prefill = f"\n\nBegin your answer with:\n{get_form(task).prefill}" if get_form(task).prefill else ""
     return system, "\n\n".join([task.text, *shown_failures]) + prefill
 
 
 def format_as_answer(reply: str, task: Task) -> str:
     """Format the reply as the trained model will give it: for a project task, the prefill and one code block."""
-    prefill = task.form.prefill
+    prefill = get_form(task).prefill
     reply = reply.strip()
     if not prefill:
         return reply
@@ -265,11 +270,12 @@ def format_as_answer(reply: str, task: Task) -> str:
 def make_hint(result: VerifyResult, task: Task) -> str:
     """Return what the teacher may be told about the failure before its second try."""
     hint = _HINTS.get(result.status, "")
-    if result.status == r.COMPILE_ERROR and task.tests_kind == "stdio":  # no tests were compiled, so none can leak
+    kind = get_kind(task)
+    if result.status == r.COMPILE_ERROR and kind.layout is Layout.OUTSIDE:  # no tests were compiled, so none can leak
         return f"{hint}\n{(result.error or '')[:FAILURE_CHARACTERS]}".strip()
 
     exception = _CARELESS_ERRORS.search(describe_failure(result))
-    if exception and task.tests_kind == "python":
+    if exception and kind.language == "python":
         is_expected = any(exception[0] in text for text in (task.tests, *task.files.values()))
         return hint if is_expected else f"{hint} It raises {exception[0]}."
     return hint

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from haloforge.core.records import Task
+from haloforge.judge.kinds import get_family
 from haloforge.judge.kinds.sql.prompting import SCHEMA_HEAD
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
@@ -69,7 +70,7 @@ class InitialTasks:
 
 def _list_reworded(prompts: Mapping[str, str], tasks: Mapping[str, Task]) -> list[str]:
     """Return the questions that differ from the stored ones. A mined task's id says what it asks for."""
-    questions = {id_: _find_question(task.text) for id_, task in tasks.items() if not task.place}
+    questions = {id_: _find_question(task.text) for id_, task in tasks.items() if not get_family(task)}
     return [question for id_, question in questions.items() if question != _find_question(prompts[id_])]
 
 

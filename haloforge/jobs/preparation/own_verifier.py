@@ -11,6 +11,7 @@ from haloforge.core.records import INFRA_ERROR, Answer, Task
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.tools import try_episode
 from haloforge.judge.judge import Judge
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.verifiers.custom import names_users_own
 
 log = logging.getLogger("haloforge")
@@ -30,7 +31,11 @@ def try_own_verifier(config: RaftConfig, task: Task) -> None:
     answer = Answer(TRIAL_ANSWER, task, token_ids=TRIAL_TOKEN_IDS, episode=episode)
     with closing(Judge(kind, arguments)) as judge:
         # A function that compares the samples of its batch may need as many as the run will give it.
-        result = judge.score([answer] * config.raft.samples_per_prompt)[0] if task.is_scored else judge.verify(answer)
+        result = (
+            judge.score([answer] * config.raft.samples_per_prompt)[0]
+            if get_kind(task).is_scored
+            else judge.verify(answer)
+        )
 
     if result.status != INFRA_ERROR:
         outcome = "no reward" if result.reward is None else f"the reward {result.reward:g}"
@@ -38,6 +43,6 @@ def try_own_verifier(config: RaftConfig, task: Task) -> None:
         return
 
     problem = f"{result.details}, given the answer {TRIAL_ANSWER!r}: {result.error}"
-    if task.is_scored:
+    if get_kind(task).is_scored:
         raise BadInput(problem)
     log.warning("%s", problem)

@@ -10,6 +10,7 @@ from textwrap import shorten
 from haloforge.core.records import Task
 from haloforge.hardware.needs import UNKNOWN_PROMPTS, PromptSizes
 from haloforge.judge.answers.assemble import find_entry_points
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.tasks.hints import join_visible_text
 
 MAX_SHOWN_CHARACTERS = 2000
@@ -61,7 +62,7 @@ def describe_unnamed_functions(tasks: Sequence[Task], system_prompt: str | None 
 
 def find_unnamed_function(task: Task, system_prompt: str | None) -> str | None:
     """Return the function that the tests call, if it is certain and the model is not told its name."""
-    names = find_entry_points(task) if task.entry_point or task.tests_kind == "python" else ()
+    names = find_entry_points(task) if task.entry_point or get_kind(task).language == "python" else ()
     text = join_visible_text(task, system_prompt)
     is_named = any(re.search(rf"\b{re.escape(name)}\b", text) for name in names)
     return names[0] if names and not is_named else None

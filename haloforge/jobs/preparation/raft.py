@@ -46,6 +46,7 @@ from haloforge.jobs.preparation.tasks import (
 from haloforge.jobs.preparation.tools import offer_tools, require_tool_format, use_environment_reward
 from haloforge.jobs.preparation.unfit_tasks import Earlier, drop_unfit_tasks
 from haloforge.judge.importers.field_use import FieldReport
+from haloforge.judge.kinds import get_form, get_kind
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.hints import add_language_hint
@@ -128,9 +129,9 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
         raise BadInput(f"raft.prompts_per_update is {size}, but there are {total} prompts: lower it, or set it to all")
 
     # What the model is shown, and whether it fits.
-    config = decide_form(config, start, any(task.place for task in prepared.every_task))
+    config = decide_form(config, start, any(get_kind(task).has_forms for task in prepared.every_task))
     prepared = prepared.with_groups(lambda group: apply_form(group, config))
-    forms = [task.form if task.place else None for task in prepared.every_task]
+    forms = [get_form(task) if get_kind(task).has_forms else None for task in prepared.every_task]
     first_prompt = check_lengths(config, start.base_dir, prepared.every_task, forms)
 
     held_out_tasks = [

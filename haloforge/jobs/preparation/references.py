@@ -18,7 +18,7 @@ from haloforge.judge.answers.turns import shows_thought
 from haloforge.judge.importers.guesses.messages import parse_turns, split_tool_turns
 from haloforge.judge.importers.guesses.questions import split_reference
 from haloforge.judge.importers.sources.sources import find_source, read_source_rows
-from haloforge.judge.kinds.project.places import write_reference_answer
+from haloforge.judge.kinds import get_form, get_kind
 from haloforge.judge.tasks.prompts import add_solution
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.model.checkpoint import StartPoint
@@ -71,7 +71,7 @@ class ReferenceAnswers:
             return self._render_episode(task, (*self.tool_turns[task.id], Turn("assistant", text)))
 
         system_prompt = self.config.generation.system_prompt
-        row = SftRow(task.text, text, task.before, replace(task, asked_as="quoted").form).convert(task.asked_as)
+        row = SftRow(task.text, text, task.before, get_form(replace(task, asked_as="quoted"))).convert(task.asked_as)
         prompt_ids, answer_ids = render_example(
             self._tokenizer, task.text, row.completion, system_prompt, task.before, row.form, task.tool_use
         )
@@ -141,16 +141,18 @@ def collect_references(
 
 def _can_pass(task: Task) -> bool:
     """Whether the task has checks to pass. A reference is trained on only if it passes them."""
-    return task.has_checks and not task.is_scored
+    return task.has_checks and not get_kind(task).is_scored
 
 
 def _write_answer(task: Task, has_fence: bool) -> str:
     """Format the reference as an answer. A bare function body gets the signature that ends the prompt."""
-    if task.place:
-        return write_reference_answer(replace(task, asked_as="quoted"))
+    kind = get_kind(task)
+    if answer := kind.write_reference(replace(task, asked_as="quoted")):
+        return answer
+
     code = str(task.reference).replace("\r\n", "\n").strip("\n").rstrip()
     if (
-        task.solution
+        not kind.is_code
         or task.reference_turns
         or shows_thought(code)
         or find_fenced_blocks(code, parse_language(task.language))

@@ -18,6 +18,7 @@ from haloforge.jobs.preparation.initial_tasks import InitialTasks
 from haloforge.jobs.preparation.references import TeacherAnswer
 from haloforge.jobs.preparation.split import add_test_set, separate_validation
 from haloforge.jobs.preparation.tasks import name_held_out_files, read_all_tasks, restore_ids
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.tasks.rows import read_row, write_row
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.judge.verifiers.registry import choose_unread
@@ -102,7 +103,4 @@ def _describe_reading(config: RaftConfig) -> dict[str, Any]:
 
 def list_named_files(task: Task) -> Iterator[str]:
     yield from (image.path for image in task.images)
-    if task.database:
-        yield task.database.path
-    if task.place:
-        yield task.place.project
+    yield from get_kind(task).list_files(task)

@@ -13,6 +13,7 @@ from haloforge.core.escapes import quote_text
 from haloforge.core.records import Episode, Task
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.generators.episodes import build_tool_settings
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.tools import environment_reward
 from haloforge.judge.tools.built_in import BuiltInTools
 from haloforge.judge.tools.definitions import UsersTools
@@ -56,7 +57,7 @@ def offer_tools(config: RaftConfig, tasks: Mapping[str, Task]) -> dict[str, Task
     users_tools = UsersTools(settings)
     with closing(BuiltInTools(settings.limits)) as built_in:
         for task in tasks.values():
-            if task.images or task.place:
+            if task.images or get_kind(task).has_forms:
                 raise BadInput(
                     f"task {quote_text(task.id)} has images or is part of a project, so it cannot be given tools"
                 )

@@ -15,6 +15,7 @@ from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.prepared_run import PreparedRun
 from haloforge.jobs.preparation.prompt_language import describe_unnamed_functions
 from haloforge.judge.answers.detect import languages_of
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.verifiers import kind_of
 from haloforge.judge.verifiers.arguments import list_parameters
@@ -34,7 +35,7 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
     has_advantages = find_objective(raft).has_advantages
     is_below_pass = raft.reward_threshold is not None and raft.reward_threshold < 1
     is_built_in = not is_custom(config.verifier.type)
-    is_scored = any(task.is_scored for task in tasks)
+    is_scored = any(get_kind(task).is_scored for task in tasks)
     keeps_only_passes = is_built_in and not raft.partial_credit and any(task.has_checks for task in tasks)
 
     # Each rule is (whether it applies, the keys that then have no effect, the end of the warning).

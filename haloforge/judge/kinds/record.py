@@ -66,9 +66,9 @@ class Kind:
         """Return the fields that `read` reads back."""
         return {}
 
-    def identify(self, task: Task) -> Sequence[object]:
-        """Return what decides a verdict in the Task's record of this kind, if it has one, with digests for paths."""
-        return ()
+    def flatten(self, task: Task, by_digest: bool) -> Row:
+        """Return those fields as a user's file has them. For hashing, `by_digest` names files by their content."""
+        return self.write(task)
 
     # -- verdicts --
 
@@ -101,6 +101,10 @@ class Kind:
     def form(self, task: Task) -> Form:
         """Return how the task is presented to a model."""
         return Form()
+
+    def list_shown(self, task: Task) -> tuple[str, ...]:
+        """Return the texts of the task that reach the model beside its messages."""
+        return ()
 
     def find_question(self, task: Task) -> str:
         """Return the prompt without the part that haloforge wrote, and that many tasks share."""
@@ -135,10 +139,14 @@ class Kind:
         """Return id → reason for those of its tasks whose reference fails in the environment as it is now."""
         return {}
 
+    def list_files(self, task: Task) -> tuple[str, ...]:
+        """Return the paths of the files that the task's row names."""
+        return ()
+
     def identify_data(self, task: Task) -> str:
-        """Return a key of the files that a node needs to verify the task, or "" if it needs none."""
+        """Return a key of those files, by which each node gets them only once; "" if there are none."""
         return ""
 
     async def send_data(self, task: Task, node: Node) -> str:
-        """Send those files, unless the node has them. Return why it cannot verify the task, or "" if it can."""
+        """Send them, unless the node has them. Return why it cannot verify the task, or "" if it can."""
         return ""

@@ -24,6 +24,7 @@ from haloforge.judge.importers.shapes import report_sets
 from haloforge.judge.importers.sources.files import shorten
 from haloforge.judge.importers.sources.sources import fetch_if_on_hub, find_base_folder, read_source_rows
 from haloforge.judge.importers.task_rows import KeepUnread
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.tasks.prompts import fill_columns, parse_task
 
 _log = logging.getLogger(__name__)
@@ -121,7 +122,7 @@ def read_answers(
 
         answers[answer.id] = answer
         places[answer.id] = place
-        if answer.task.is_scored:  # only the reward function knows what its columns mean
+        if get_kind(answer.task).is_scored:  # only the reward function knows what its columns mean
             continue
 
         # Note likely mistakes: misspelt keys, a second field that looks like an answer, and missing tests.

@@ -10,6 +10,7 @@ from haloforge.core.records import Task
 from haloforge.judge.answers.detect import detect_language, detect_tests_language, parse_language
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.importers.guesses.field_names import EVALUATION_KEY
+from haloforge.judge.kinds import get_form
 from haloforge.judge.languages import LANGUAGES, get_title
 
 _DEMO_FIELDS = {"kind", "a", "b"}
@@ -36,7 +37,7 @@ def _has_fixed_prompt(task: Task) -> bool:
     """Whether published scores or the demo's base model depend on the wording, or the answer continues the prompt."""
     is_benchmark = task.origin.is_measured or bool(task.graded_as and task.metadata.get(EVALUATION_KEY))
     is_of_demo = task.metadata.keys() >= _DEMO_FIELDS and bool(_DEMO_ID.fullmatch(task.id))
-    return is_benchmark or is_of_demo or bool(task.form.prefill)
+    return is_benchmark or is_of_demo or bool(get_form(task).prefill)
 
 
 def find_unnamed_language(task: Task, languages: Collection[str], system_prompt: str | None) -> str | None:

@@ -27,6 +27,7 @@ from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.importers.sources.sources import fetch_if_on_hub, find_base_folder, read_source_rows
 from haloforge.judge.importers.task_rows import ImportOptions, import_row
 from haloforge.judge.importers.task_rows import KeepUnread as KeepUnread
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.hints import add_language_hint
 from haloforge.judge.tasks.rows import read_row
@@ -147,7 +148,7 @@ def _read_source(
             report_bad_row(place, str(e))
             continue
 
-        if not task.is_scored:
+        if not get_kind(task).is_scored:
             unknown_keys.add(place, row, task.metadata.keys() - options.columns.keys())
         untested_rows.add(place, row, task)
         report.add(source, written, record)
@@ -171,9 +172,9 @@ def fill_columns(tasks: Sequence[Task]) -> list[Task]:
     """Give each reward function's task None in the columns that only other rows have, as `datasets.Dataset` does."""
     columns: Row = {}
     for task in tasks:
-        if task.is_scored:
+        if get_kind(task).is_scored:
             columns |= dict.fromkeys(task.metadata)
-    return [replace(task, metadata=columns | task.metadata) if task.is_scored else task for task in tasks]
+    return [replace(task, metadata=columns | task.metadata) if get_kind(task).is_scored else task for task in tasks]
 
 
 def refuse_evaluation_data(marked: int, rows: int, path: str | Path, key: str) -> None:
@@ -261,7 +262,7 @@ def name_function(task: Task) -> Task:
 
 def add_solution(task: Task) -> Task:
     """Return the task with a reference, if it has none: its dataset's first solution, or else its row's `solution`."""
-    if task.is_scored or task.reference:
+    if get_kind(task).is_scored or task.reference:
         return task
     solution = task.origin.solution or task.metadata.get("solution")
     if not solution or not isinstance(solution, str):

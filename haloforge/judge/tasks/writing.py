@@ -14,7 +14,9 @@ from haloforge.judge.importers.guesses.field_names import OWN_FIELDS
 from haloforge.judge.importers.guesses.sql import rebase_database
 from haloforge.judge.importers.guesses.stated_output import find_stated_output
 from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.kinds.project import places
+from haloforge.judge.kinds.record import Layout
 from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks.rows import write_content
 
@@ -34,26 +36,24 @@ def format_prompt_row(task: Task) -> Row:
     return _add_metadata({name: row[name] for name in _KEY_ORDER if name in row} | row, task)
 
 
-def _format_fields(task: Task) -> Row:
-    row = {name: value for name, value in write_content(task).items() if name not in _UNWRITTEN_KEYS}
+def _format_fields(task: Task, by_digest: bool = False) -> Row:
+    kind = get_kind(task)
+    fields = write_content(task) | kind.flatten(task, by_digest)
+    row = {name: value for name, value in fields.items() if name not in _UNWRITTEN_KEYS}
     if len(task.conversation) > 1:
         row["prompt"] = format_messages(task.conversation)
     if task.reference_turns:
         row["reference"] = format_messages((*task.reference_turns, Turn("assistant", task.reference or "")))
 
-    if task.tests_kind in ("stdio", "compile_only") or task.is_scored:  # these are inferred when reading
+    if kind.layout in (Layout.OUTSIDE, Layout.UNTESTED) or kind.is_scored:  # these are inferred when reading
         del row["tests_kind"]
     if "expected_output" in row and find_stated_output(task.metadata, task.tests) is not None:
         del row["expected_output"]
-    if task.database:
-        row["database"] = task.database.path
-        if task.database.other_references:  # as one text, which every table format can hold
-            row["other_references"] = ";\n".join(task.database.other_references)
     return row
 
 
 def _add_metadata(row: Row, task: Task) -> Row:
-    if task.is_scored:
+    if get_kind(task).is_scored:
         return task.metadata | row
     return {name: value for name, value in task.metadata.items() if name not in OWN_FIELDS} | row
 
@@ -79,7 +79,7 @@ def compute_content_digest(task: Task) -> str:
 
     The id is excluded. So is the metadata, unless a reward function reads it in place of tests.
     """
-    if task.is_scored:
+    if get_kind(task).is_scored:
         content = replace(task, metadata=task.metadata | {"task_id": None})
     else:
         content = replace(task, metadata={}) if task.metadata else task
@@ -89,13 +89,9 @@ def compute_content_digest(task: Task) -> str:
 
 def format_placeless_row(task: Task) -> Row:
     """Return the row that digests are made of, so its keys are fixed. Files appear as digests, not as paths."""
-    row = _format_fields(task)
+    row = _format_fields(task, by_digest=True)
     if task.few_shot:
         row["help"] = row.pop("few_shot")
-    if task.place:
-        row["place"]["project"] = Path(task.place.project).name
-    if task.database:
-        row["database"] = task.database.digest
     if task.images:
         row["images"] = [image.digest for image in task.images]
 

@@ -109,7 +109,7 @@ class _Session:
             return EnvironmentReport()
         self._process = await self._runner.take_process()
         try:
-            return await self._run_method("reset", _make_row(self._task), self._task.is_scored)
+            return await self._run_method("reset", _make_row(self._task), get_kind(self._task).is_scored)
         except ProcessFailed as e:
             raise self._make_error("reset", str(e)) from e
 
@@ -131,10 +131,10 @@ class _Session:
         if not self._process:
             return EnvironmentReport()
         try:
-            return await self._run_method("get_reward", self._task.is_scored)
+            return await self._run_method("get_reward", get_kind(self._task).is_scored)
         except ProcessFailed:
             # A verifier needs only the model's answer, so for it nothing is lost.
-            return EnvironmentReport(is_lost=self._task.is_scored)
+            return EnvironmentReport(is_lost=get_kind(self._task).is_scored)
 
     async def aclose(self) -> None:
         if self._process:
@@ -194,7 +194,7 @@ class _Session:
 
 def _make_row(task: Task) -> dict[str, Any]:
     """Return the keywords of an environment's `reset`. Only a reward function's task has kept its row as it was."""
-    if task.is_scored:
+    if get_kind(task).is_scored:
         return task.metadata
     answers = get_kind(task).list_answers(task)
     answer = {"answer": answers[0]} if answers else {}

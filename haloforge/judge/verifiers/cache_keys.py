@@ -33,7 +33,7 @@ def serialise_deciding_fields(task: Task) -> bytes:
     row["cases"] = [(case.stdin, case.expected_stdout) for case in task.cases]
     row["checker"] = task.checker and dataclasses.astuple(task.checker)
     row["images"] = [image.digest for image in task.images]
-    row["of_kind"] = get_kind(task).identify(task)
+    row["of_kind"] = get_kind(task).flatten(task, by_digest=True) | {"tests": None}  # `tests` or `cases` has them
     if task.graded_as:
         row["graded_as"] = task.graded_as, task.origin.solution
     return json.dumps(row, sort_keys=True).encode()

@@ -11,6 +11,7 @@ from typing import TypedDict
 
 from haloforge.core.files import format_json_line, replace_file, stop_on_write_error
 from haloforge.core.records import Task
+from haloforge.judge.kinds import get_kind
 
 EXCERPTS_FILE = "task_excerpts.jsonl"
 MAX_CASES = 20
@@ -64,7 +65,7 @@ def _list_parts(task: Task) -> Iterator[tuple[str, str | None]]:
     yield "Command of the tests", task.cmd
     yield from task.files.items()
     yield "Checker", task.checker.code if task.checker else None
-    yield "Right answers", "\n".join(task.solution.answers) if task.solution else None
+    yield "Right answers", "\n".join(get_kind(task).list_answers(task))
     yield "Images", "\n".join(Path(image.path).name for image in task.images)
     for title, turns in (
         ("Before the prompt", task.before),

@@ -17,6 +17,7 @@ from haloforge.engine.seeds import derive_seed
 from haloforge.evaluation.evaluate import evaluate
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.sampling import RolloutRunner
+from haloforge.judge.kinds import get_form
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.loop.monitor import Monitor
@@ -47,7 +48,7 @@ class Answering:
             seed=0,
             temperature=0.0,
             max_new_tokens=self.config.generation.max_new_tokens,
-            form=task.form,
+            form=get_form(task),
         )
 
     def make_test_request(self, task: Task, cycle: int, index: int = 0, temperature: float = 0.0) -> SampleRequest:

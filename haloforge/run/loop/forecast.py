@@ -14,6 +14,7 @@ from pathlib import Path
 
 from haloforge.core.records import NO_CODE, UNDECIDED, SampleRequest, Task, VerifiedSample
 from haloforge.evaluation.verified import find_good, group_by_prompt
+from haloforge.judge.kinds import get_family
 from haloforge.model.metadata import read_json_object
 from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import FORECAST_FILES
@@ -182,4 +183,4 @@ def _summarise(
 
 def _count_kinds(verified: Sequence[VerifiedSample], tasks: Mapping[str, Task]) -> Counter[str]:
     answered = (tasks[judged.sample.prompt_id] for judged in verified)
-    return Counter(str(task.metadata.get("category")) for task in answered if task.place)
+    return Counter(str(task.metadata.get("category")) for task in answered if get_family(task))

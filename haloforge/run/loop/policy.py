@@ -18,6 +18,7 @@ from haloforge.core.records import PAUSED, Sample, Task, VerifiedSample
 from haloforge.evaluation.verified import is_solved
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.answers.turns import shows_thought
+from haloforge.judge.kinds import get_kind
 from haloforge.run.folders.statistics import UpdateEntry
 from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import Update
@@ -88,7 +89,7 @@ def _estimate_length(sample: Sample) -> int:
 
 
 def _has_same_program(judged: VerifiedSample, beginning: str, task: Task) -> bool:
-    if task.tests_kind == "answers" or judged.result.level == "custom":  # such verifiers may read the prose
+    if not get_kind(task).is_code or judged.result.level == "custom":  # such verifiers may read the prose
         return False
 
     def extract(text: str) -> str:

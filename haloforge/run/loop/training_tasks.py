@@ -11,6 +11,7 @@ from math import ceil
 from haloforge.config import RaftConfig
 from haloforge.core.records import Sample, SampleRequest, Task, TrainingExample
 from haloforge.engine.seeds import derive_seed
+from haloforge.judge.kinds import get_form, get_kind
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.objectives import Objective, find_objective
 
@@ -28,7 +29,7 @@ class TrainingTasks:
     @cached_property
     def are_scored(self) -> bool:
         """Whether a reward function scores the samples."""
-        return any(task.is_scored for task in self.by_id.values())
+        return any(get_kind(task).is_scored for task in self.by_id.values())
 
     def choose(self, cycle: int) -> list[str]:
         """The ids of the cycle's tasks: all, or the next `raft.prompts_per_cycle` of a random order."""
@@ -73,7 +74,7 @@ class TrainingTasks:
 
         for id_, count in counts.items():
             task = self.by_id[id_]
-            form = replace(task.form, prefill=(prefills or {}).get(id_, task.form.prefill))
+            form = replace(get_form(task), prefill=(prefills or {}).get(id_, get_form(task).prefill))
             if not has_few_shot:
                 task = replace(task, few_shot=())
 

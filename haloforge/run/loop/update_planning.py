@@ -17,6 +17,7 @@ from haloforge.config.idle import ON_POLICY_KEYS, warn_of_no_effect
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.engine.seeds import derive_seed
+from haloforge.judge.kinds import get_form
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import UpdateEntry
 from haloforge.run.loop.training_tasks import TrainingTasks
@@ -216,7 +217,7 @@ def _plan_prefills(tasks: TrainingTasks, outcomes: Mapping[str, PromptOutcome]) 
     prefills = {}
     for id_, outcome in outcomes.items():
         task = tasks.by_id[id_]
-        if not task.form.gap:
+        if not get_form(task).gap:
             lines = outcome.prefill.count("\n") // 2 if outcome.solved else None
             prefills[id_] = make_prefill(task, max_new_tokens, lines)
     return prefills

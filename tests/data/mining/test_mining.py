@@ -19,6 +19,7 @@ from typer.testing import CliRunner
 from haloforge.core.errors import RunStopped
 from haloforge.data.mining import passes
 from haloforge.judge.judge import Judge
+from haloforge.judge.kinds import get_family
 from haloforge.judge.kinds.project.stored import read_project
 from haloforge.judge.languages.python.project.suite import PythonSuite
 from haloforge.judge.tasks.prompts import format_prompt_row
@@ -403,7 +404,7 @@ def test_a_limit_spreads_tasks_are_light_and_an_interrupted_command_goes_on(list
     assert file.read_text().startswith(first)
     assert len(file.read_text().splitlines()) == len(mined.tasks) == 48
     most = {"function": 1, "gap": 1, "repair": 3}
-    made = Counter((task.metadata["category"], task.family) for task in mined.tasks)
+    made = Counter((task.metadata["category"], get_family(task)) for task in mined.tasks)
     assert {kind: max(count for (one, _), count in made.items() if one == kind) for kind in most} == most
     assert os.path.getsize(file) < 48 * 2000
     assert len(mine(lists, "--limit=2", "--easy", file=file).tasks) == 2

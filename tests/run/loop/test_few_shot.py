@@ -11,6 +11,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Place, Task, Turn
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.tasks import add_few_shot, read_few_shot
+from haloforge.judge.kinds import get_form
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt
 from haloforge.run.reports import report
 from tests.support.fake_runs import HELD_OUT, TRAINED, make_run, play
@@ -115,4 +116,4 @@ def test_the_few_shot_baseline_asks_a_mined_task_in_the_same_form_as_the_other_e
     run = make_run(tmp_path / "run", held_out={"mined": {"m": task}}, num_cycles=1)
     play(run)
     forms = {request.id: request.form for request in run.generator.requests}
-    assert forms["0/eval/m/help"] == forms["0/eval/m/0"] == task.form
+    assert forms["0/eval/m/help"] == forms["0/eval/m/0"] == get_form(task)

@@ -34,7 +34,7 @@ from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS, parse_sche
 from haloforge.judge.importers.shapes import find_set_format
 from haloforge.judge.importers.sources.files import Row, parse_structure
 from haloforge.judge.importers.task_rows import ImportOptions
-from haloforge.judge.kinds.project.places import write_reference_answer
+from haloforge.judge.kinds import get_form, get_kind
 from haloforge.judge.messages import add_thought, format_messages
 from haloforge.judge.tasks.prompts import (
     add_solution,
@@ -101,7 +101,7 @@ def parse_sft_row(
 
     if row.get("tests_kind") == "project" and row.get("reference"):
         task = _import_task(row, Path(), hidden, record)
-        yield SftRow(task.text, write_reference_answer(task), task.before, task.form, task.tool_use)
+        yield SftRow(task.text, get_kind(task).write_reference(task) or "", task.before, get_form(task), task.tool_use)
         return
     schemas = parse_schemas(row)
     if is_task(row):

@@ -17,6 +17,7 @@ from haloforge.core.records import Task
 from haloforge.judge.importers.guesses import checks
 from haloforge.judge.importers.guesses.field_names import OWN_FIELDS
 from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.kinds import get_kind
 
 _log = logging.getLogger(__name__)
 
@@ -65,7 +66,7 @@ class UntestedRows:
 
 def refuse_misspelt_keys(row: Row, task: Task) -> None:
     """Raise BadInput if the row lacks a field that decides verdicts, and has an unread key of nearly that name."""
-    if task.is_scored:  # only the reward function knows what its columns mean
+    if get_kind(task).is_scored:  # only the reward function knows what its columns mean
         return
 
     missing = [] if task.has_checks else ["tests", "test_cases"]

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import astuple, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -42,16 +41,14 @@ class AnswerKind(Kind):
 
     def write(self, task: Task) -> Row:
         solution = task.solution
-        assert solution
+        if not solution:
+            return {}
         row: Row = {"answers": list(solution.answers), "metric": solution.metric}
         if solution.shows is not None:
             row["picture_texts"] = list(solution.shows)
         if isinstance(solution, GymSolution):
             row["scorer"] = {"kind": solution.kind, "metadata": solution.metadata}
         return row
-
-    def identify(self, task: Task) -> Sequence[object]:
-        return astuple(task.solution) if task.solution else ()
 
     def find_verifier(self) -> type[Verifier]:
         from haloforge.judge.kinds.answer.mathematics import MathVerifier

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import asdict, astuple
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -30,11 +29,7 @@ class LineRepairKind(Kind):
         return {"repair": repair}
 
     def write(self, task: Task) -> Row:
-        assert task.repair
-        return {name: value for name, value in asdict(task.repair).items() if value}
-
-    def identify(self, task: Task) -> Sequence[object]:
-        return astuple(task.repair) if task.repair else ()
+        return {name: value for name, value in asdict(task.repair).items() if value} if task.repair else {}
 
     def find_verifier(self) -> type[Verifier]:
         from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier

@@ -4,19 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import asdict, astuple, replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from haloforge.core.errors import HaloforgeError
 from haloforge.core.gaps import GAP_KIND
-from haloforge.core.records import LINE_TOKENS, MIN_BODY_TOKENS, Form, Place, Task
+from haloforge.core.records import Form, Place, Task
 from haloforge.judge.answers.lexing import shift_code
 from haloforge.judge.kinds.record import Kind, Node, Row
 from haloforge.judge.tasks.strict import take, take_list, take_record
 
 if TYPE_CHECKING:
     from haloforge.judge.verifiers.base import Verifier
+
+LINE_TOKENS = 32
+"""The token limit per line for an answer that replaces part of a function, counting one extra line. The limit is raised
+if the original code is longer."""
+MIN_BODY_TOKENS = 128
+"""The smallest token limit for a filled-in function body. Bodies are limited because small models often loop."""
 
 
 class ProjectKind(Kind):
@@ -40,9 +46,11 @@ class ProjectKind(Kind):
         place = _get_place(task)
         return {"place": asdict(place) | {"body": list(place.body), "lines": list(place.lines)}}
 
-    def identify(self, task: Task) -> Sequence[object]:
-        place = _get_place(task)
-        return astuple(replace(place, project=Path(place.project).name))
+    def flatten(self, task: Task, by_digest: bool) -> Row:
+        row = self.write(task)
+        if by_digest:
+            row["place"]["project"] = Path(_get_place(task).project).name
+        return row
 
     def form(self, task: Task) -> Form:
         """The answer is one code block, and nothing else."""
@@ -61,6 +69,9 @@ class ProjectKind(Kind):
         if form.gap and form.gap.is_body:
             return replace(form, max_tokens=max(MIN_BODY_TOKENS, by_lines))
         return form
+
+    def list_shown(self, task: Task) -> tuple[str, ...]:
+        return (_get_place(task).prefill,)
 
     def write_reference(self, task: Task) -> str:
         """Return the prefill, the rest of the project's own code, and the closing fence."""
@@ -102,6 +113,9 @@ class ProjectKind(Kind):
 
         with closing(ProjectVerifier(verifier)) as projects:
             return projects.find_outdated(tasks)
+
+    def list_files(self, task: Task) -> tuple[str, ...]:
+        return (_get_place(task).project,)
 
     def identify_data(self, task: Task) -> str:
         return _get_place(task).project

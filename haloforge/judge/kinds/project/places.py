@@ -7,8 +7,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import Place, Task
-from haloforge.judge.answers.lexing import shift_code
+from haloforge.core.records import Place
 from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
 
 
@@ -47,13 +46,3 @@ def rebase_project(row: Row, folder: Path, file: Path) -> Row:
     if not (place := parse_place(row, folder)):
         return row
     return {**row, "place": format_place(place) | {"project": os.path.relpath(place.project, file.parent)}}
-
-
-def write_reference_answer(task: Task) -> str:
-    """Return the project's own code as a model should write it: the prefill, the rest, and the closing fence."""
-    place = task.place
-    assert place is not None
-    lines = shift_code((task.reference or "").rstrip(), "", task.language or "python").split("\n")
-    if not task.form.prefill.endswith("\n"):  # the prefill has the function's signature
-        lines = ["", *lines[place.body[0] - place.first :]]
-    return task.form.prefill + "\n".join([*lines, "```"])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import uuid
-from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -38,12 +37,18 @@ class SqlKind(Kind):
         }
 
     def write(self, task: Task) -> Row:
-        assert task.database
+        if not task.database:
+            return {}
         database = asdict(task.database) | {"other_references": list(task.database.other_references)}
         return drop_missing({"database": database, "expected_rows": task.tests or None})
 
-    def identify(self, task: Task) -> Sequence[object]:
-        return (task.database.digest, *task.database.other_references) if task.database else ()
+    def flatten(self, task: Task, by_digest: bool) -> Row:
+        row = self.write(task)
+        if database := task.database:
+            row["database"] = database.digest if by_digest else database.path
+            if database.other_references:  # as one text, which every table format can hold
+                row["other_references"] = ";\n".join(database.other_references)
+        return row
 
     def find_verifier(self) -> type[Verifier]:
         from haloforge.judge.kinds.sql.verifier import SqlVerifier
@@ -56,6 +61,9 @@ class SqlKind(Kind):
 
     def find_question(self, task: Task) -> str:
         return task.text.removeprefix(task.database.schema) if task.database else task.text
+
+    def list_files(self, task: Task) -> tuple[str, ...]:
+        return (task.database.path,) if task.database else ()
 
     def identify_data(self, task: Task) -> str:
         return task.database.digest if task.database else ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from haloforge import build_sql_prompt
+from haloforge.judge.kinds import get_subject
 from haloforge.judge.kinds.sql.prompting import SCHEMA_END, SCHEMA_HEAD
 from tests.support.shop import judge, make_task, write_database
 
@@ -57,7 +58,7 @@ def test_a_stored_prompt_loses_its_personal_examples_when_it_is_read(clinic):
     few_shot = [{"role": "user", "content": stored}, {"role": "assistant", "content": "SELECT 2"}]
     task = make_task(clinic, "SELECT 1", prompt=stored, few_shot=few_shot)
     assert task.text == task.few_shot[0].text == f"{head}{SCHEMA_END}\n\nHow many?"
-    assert task.subject == "How many?"
+    assert get_subject(task) == "How many?"
 
 
 def test_a_verdict_quotes_no_address(clinic):

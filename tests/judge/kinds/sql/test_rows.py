@@ -17,6 +17,7 @@ from haloforge.jobs.preparation.raft import prepare_run
 from haloforge.jobs.preparation.unfit_tasks import drop_unusable_queries
 from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.importers.typed import read_tests
+from haloforge.judge.kinds import get_subject
 from haloforge.judge.kinds.sql import databases
 from haloforge.judge.tasks.prompts import parse_prompt, read_prompts, write_prompts
 from haloforge.judge.verifiers import check_ready, get_verifier
@@ -36,7 +37,7 @@ def test_the_schema_is_added_once_and_only_where_the_prompt_has_none(shop):
     task = parse_prompt(ROW, shop.parent)
     assert task.text == build_sql_prompt(shop, "Who is oldest?")
     assert f"{SCHEMA}\nExample values:\n" in task.text
-    assert task.subject == extract_question(ROW, shop.parent) == "Who is oldest?"
+    assert get_subject(task) == extract_question(ROW, shop.parent) == "Who is oldest?"
     for text in (task.text, "customers: id, name, age\nWho?", "CREATE TABLE customers (name);\nWho?"):
         assert parse_prompt(ROW | {"prompt": text}, shop.parent).text == text
     assert SCHEMA in parse_prompt(ROW | {"prompt": "Name, city and age of the customers?"}, shop.parent).text
@@ -78,7 +79,7 @@ def test_published_rows_find_their_folder_of_databases_also_after_a_split(tmp_pa
     write_database(tmp_path / folder / "shop/shop.sqlite")
     (task,) = read_prompts(tmp_path / "dev.json")
     assert (task.origin.set_name, task.compare, task.reference) == (name, name.lower(), SPIDER["query"])
-    assert task.subject == ("Who?\n\nwho means name" if row is BIRD else "Who?")
+    assert get_subject(task) == ("Who?\n\nwho means name" if row is BIRD else "Who?")
     write_rows(tmp_path / "split/train.jsonl", read_all_rows(tmp_path / "dev.json"), tmp_path)
     assert read_prompts(tmp_path / "split/train.jsonl") == [task]
 
@@ -198,7 +199,7 @@ def test_values_follow_the_tables_and_those_of_the_question_come_last(shop):
         "",
         question,
     ]
-    assert (task.subject, task.text) == (question, build_sql_prompt(shop, question, tables=["order", "customers"]))
+    assert (get_subject(task), task.text) == (question, build_sql_prompt(shop, question, tables=["order", "customers"]))
     assert "Lima" not in build_sql_prompt(shop, question, values=False)
     (shop.parent / "rows.jsonl").write_text(json.dumps(ROW))
     (bare,) = read_prompts(shop.parent / "rows.jsonl", hidden=["values"])

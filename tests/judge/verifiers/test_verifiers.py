@@ -13,7 +13,7 @@ from haloforge.core import records
 from haloforge.core.errors import BadInput, MissingTool, SandboxFault
 from haloforge.core.records import Case, Checker, Task
 from haloforge.judge import sandbox
-from haloforge.judge.kinds.program import verifier as programs
+from haloforge.judge.kinds.program import running
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers import ExecutionVerifier, GCCVerifier, Verifier, check_ready, get_verifier, rewards
 from haloforge.judge.verifiers.base import make_printable
@@ -100,7 +100,7 @@ def test_a_hang_costs_one_cpu_limit_and_the_rest_counts_as_failed(execution):
 
 
 def test_an_idle_program_is_looked_at_twice_before_it_is_a_timeout(gcc, monkeypatch):
-    monkeypatch.setattr("haloforge.judge.kinds.program.verifier.compute_wall_limit_s", lambda cpu_s: 1.0)
+    monkeypatch.setattr("haloforge.judge.kinds.program.running.compute_wall_limit_s", lambda cpu_s: 1.0)
     start = time.monotonic()
     result = gcc.verify("#include <unistd.h>\nint main(void) { sleep(60); }", task(Case("", "")))
     assert (result.status, result.metadata["ended_by"]) == ("timeout", "wall_limit")
@@ -112,13 +112,13 @@ def test_an_idle_program_is_looked_at_twice_before_it_is_a_timeout(gcc, monkeypa
 
 @needs("javascript")
 def test_tests_that_idled_get_their_second_look_although_their_harness_has_deleted_its_files(monkeypatch):
-    plain, runs = programs.run_in_sandbox, []
+    plain, runs = running.run_in_sandbox, []
 
     def idle_once(*arguments):
         runs.append(plain(*arguments))
         return dataclasses.replace(runs[0], stdout=b"", ended_by=sandbox.WALL_LIMIT) if len(runs) == 1 else runs[-1]
 
-    monkeypatch.setattr(programs, "run_in_sandbox", idle_once)
+    monkeypatch.setattr(running, "run_in_sandbox", idle_once)
     tests = 'require("assert").equal(add(1, 2), 3);'
     adding = parse_task({"prompt": "Add.", "language": "javascript", "tests": tests})
     result = get_verifier("node", max_workers=1).verify("function add(a, b) { return a + b; }", adding)

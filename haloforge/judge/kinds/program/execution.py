@@ -9,6 +9,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import PASSED, Answer, Case, Task, VerifyResult
 from haloforge.judge import compare
 from haloforge.judge.importers.guesses.checks import import_case
+from haloforge.judge.kinds.program.running import ProgramTrial
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.sandbox import Sandbox
 from haloforge.judge.verifiers import rewards
@@ -87,11 +88,13 @@ class OutputRunner(ExecutionVerifier):
         result = self.judge_answer(Answer(program, task, as_it_stands=True))
         return result.metadata.get("printed", b""), result
 
-    def _run(self, test_sandbox: Sandbox, language: Language, stdin: bytes, trial: Any) -> tuple[str, str, bytes]:
+    def _run(
+        self, test_sandbox: Sandbox, language: Language, stdin: bytes, trial: ProgramTrial
+    ) -> tuple[str, str, bytes]:
         status, details, stdout = super()._run(test_sandbox, language, stdin, trial)
         trial.metadata["printed"] = stdout
         return status, details, stdout
 
-    def _compared(self, test_sandbox: Sandbox, case: Case, stdout: bytes, trial: Any) -> tuple[str, str]:
+    def _compared(self, test_sandbox: Sandbox, case: Case, stdout: bytes, trial: ProgramTrial) -> tuple[str, str]:
         trial.metadata.setdefault("outputs", []).append(stdout)
         return "", ""

@@ -17,47 +17,23 @@ from haloforge.core import records as r
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge.kinds import get_subject
-from haloforge.judge.kinds.sql import databases, inside, text
-from haloforge.judge.kinds.sql.comparing import SPIDER, Expected, Rows, Rule, asks_for_order, find_rule, is_empty
+from haloforge.judge.kinds.sql import databases, text
+from haloforge.judge.kinds.sql.comparing import SPIDER, Expected, Rule, asks_for_order, find_rule, is_empty
 from haloforge.judge.kinds.sql.copies import RENAMED, SAMPLE, THINNED
 from haloforge.judge.kinds.sql.extract import extract_query
+from haloforge.judge.kinds.sql.running import Job, QueryResult, RawRun, call_queries, parse_rows, parse_run, run_queries
 from haloforge.judge.sandbox import MIB, WALL_LIMIT, Limits, Sandbox
 from haloforge.judge.verifiers import rewards
-from haloforge.judge.verifiers.base import IdleSandboxes, Verifier, classify_ending, format_reasons, make_printable
+from haloforge.judge.verifiers.base import IdleSandboxes, format_reasons, make_printable
 from haloforge.judge.verifiers.limits import (
-    check_reference,
-    compute_reference_limit,
     compute_wall_limit_s,
-    retry_if_idle,
 )
-from haloforge.judge.verifiers.reference_runs import run_reference_once
+from haloforge.judge.verifiers.references import ReferenceVerifier
 
 REMEMBERED_TASKS = 4096
 MAX_RESULT_BYTES = 64 * MIB
 SCANNED_BYTES_PER_S = 50 * MIB
 """Every answer gets time to scan the whole database at this rate, as it may miss an index that the reference uses."""
-_FAILURES = {
-    inside.INVALID: (r.COMPILE_ERROR, "is not valid on this database"),
-    inside.FAILED: (r.RUNTIME_ERROR, "fails"),
-    inside.FORBIDDEN: (r.WRONG_ANSWER, "does more than read the database"),
-    inside.TOO_MANY_ROWS: (r.WRONG_ANSWER, "gives far more rows than expected"),
-    inside.NO_MEMORY: (r.MEMORY_LIMIT, "needs too much memory"),
-}
-
-
-@dataclass(frozen=True, slots=True)
-class _QueryResult:
-    """What a query gave on one database: rows, or a failing status with its reason."""
-
-    rows: Rows = ()
-    repeats_a_row: bool = False
-    """Whether duplicates were left out of `rows`, as they are unless the rule counts them."""
-    reads_a_table: bool = False
-    reads_a_secret: bool = False
-    status: str = ""
-    details: str = ""
-    error: str | None = None
-    was_idle: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +53,7 @@ class _Checks:
         return all(is_empty(expected.rows) for expected in self.expected.values())
 
 
-class SqlVerifier(Verifier):
+class SqlVerifier(ReferenceVerifier):
     """Reward 1.0 for the expected rows, else 0.0.
 
     In a verdict's metadata, `right_on_database` leaves the copies out of account, and `lenient` forgives presentation.
@@ -90,23 +66,16 @@ class SqlVerifier(Verifier):
         max_workers: int = 8,
         *,
         copies: bool = True,
-        reference_multiple: float = r.REFERENCE_MULTIPLE,
-        reference_floor_s: float = r.REFERENCE_FLOOR_S,
         **common: Any,
     ) -> None:
         """Create the verifier.
 
         Args:
             copies: false compares results on the database alone, which is plain execution accuracy.
-            reference_multiple: an answer may take this many times the reference's CPU seconds.
-            reference_floor_s: the minimum of that limit.
-            common: see Verifier.
+            common: see ReferenceVerifier.
         """
         super().__init__(max_workers, **common)
-        check_reference(reference_multiple, reference_floor_s)
         self.copies = copies
-        self.reference_multiple = reference_multiple
-        self.reference_floor_s = reference_floor_s
         self._remember_checks = lru_cache(REMEMBERED_TASKS)(self._make_checks)
         self._idle = IdleSandboxes()
         """Each query runs in its own process, so a sandbox is reused if its last run left no trace."""
@@ -160,7 +129,9 @@ class SqlVerifier(Verifier):
 
     def _compare(self, query: str, task: Task, checks: _Checks) -> VerifyResult:
         snapshot, original = next(iter(checks.expected.items()))
-        limit_s, metadata = self._choose_time_limit(task, checks, snapshot)
+        own_limit_s = task.time_limit_s or checks.rule.time_limit_s
+        scan_s = snapshot.stat().st_size / SCANNED_BYTES_PER_S
+        limit_s, metadata = self.choose_time_limit(own_limit_s, checks.reference_s, scan_s)
         limits = self._make_limits(limit_s, task.memory_mb)
         rewritten_query = _rewrite(query, task.compare, snapshot)
 
@@ -173,14 +144,14 @@ class SqlVerifier(Verifier):
             }
         jobs = [(path, rewritten_query, len(expected.rows)) for path, expected in expected_by_path.items()]
         with self.turns, self._idle.borrow(self.level, (str(snapshot.parents[1]),), databases.FLAVOUR) as box:
-            results, cpu_s = _run_queries(box, jobs, checks.rule, limits)
+            results, cpu_s = run_queries(box, jobs, checks.rule, limits)
             if results[-1].status == r.TIMEOUT and not _find_failure(results[0], original).status:
                 limits = self._make_limits(len(jobs) * limit_s, task.memory_mb)  # the limit is for one database
-                results, cpu_s = _run_queries(box, jobs, checks.rule, limits)
+                results, cpu_s = run_queries(box, jobs, checks.rule, limits)
 
         # Databases count as passed up to the first failure. Later ones only affect the lenient verdict.
         keeps_order = task.compare == "ordered" or asks_for_order(get_subject(task))
-        failure = _QueryResult()
+        failure = QueryResult()
         passed = 0
         is_lenient = True
         for result, (path, expected) in zip(results, expected_by_path.items(), strict=True):
@@ -200,7 +171,7 @@ class SqlVerifier(Verifier):
 
         where = "is right on the database, but on a changed copy of it " if passed else ""
         if is_lenient and checks.must_read and not results[0].reads_a_table:
-            failure = _QueryResult(status=r.WRONG_ANSWER, details="reads no table")
+            failure = QueryResult(status=r.WRONG_ANSWER, details="reads no table")
             where = ""
             is_lenient = False
 
@@ -260,18 +231,17 @@ class SqlVerifier(Verifier):
         query = _rewrite(text.strip_end(reference), compare, snapshot)
         rule = find_rule(compare, query, is_public)
         if not reference:
-            rows = _parse_rows(json.loads(expected_rows))
+            rows = parse_rows(json.loads(expected_rows))
             is_distinct = rule.distinct and len(set(rows)) == len(rows)
             return _Checks(rule, {snapshot: Expected(rows, rule, is_distinct=is_distinct)}, must_read=True)
         if text.calls(query, "random", "randomblob"):
             return _Checks(rule, fault="its reference gives random rows")
 
-        limits = self._make_limits(r.REFERENCE_CPU_S, memory_mb)
         query = query if rule.is_official else text.quote_names_strictly(query)
         try:
             copies = databases.find_copies(snapshot) if self.copies and not rule.is_official else []
             expected, original_result, reference_s = self._run_reference(
-                snapshot, [snapshot, *copies], query, rule, limits
+                snapshot, [snapshot, *copies], query, rule, memory_mb
             )
             if original_result.status:
                 reason = ": ".join(filter(None, (original_result.details, original_result.error)))
@@ -286,25 +256,25 @@ class SqlVerifier(Verifier):
             is_mostly_empty = 2 * copies_with_rows < len(copies)
             if is_mostly_empty and SAMPLE in copies[0].name and not is_empty(original.rows):
                 copies_for_query = databases.find_copies(snapshot, query)
-                expected, _, _ = self._run_reference(snapshot, copies_for_query, query, rule, limits)
+                expected, _, _ = self._run_reference(snapshot, copies_for_query, query, rule, memory_mb)
         except BadInput as e:
             return _Checks(rule, fault=make_printable(str(e)))
 
-        if expected_rows and not original.accepts(_parse_rows(json.loads(expected_rows))):
+        if expected_rows and not original.accepts(parse_rows(json.loads(expected_rows))):
             return _Checks(rule, fault="its reference does not give its expected_rows")
         chosen = {snapshot: original} | _choose_copies(original, expected, query)
         return _Checks(rule, chosen, reference_s, must_read=bool(copies) and original_result.reads_a_table)
 
     def _run_reference(
-        self, snapshot: Path, paths: Sequence[Path], query: str, rule: Rule, limits: Limits
-    ) -> tuple[dict[Path, Expected], _QueryResult, float]:
+        self, snapshot: Path, paths: Sequence[Path], query: str, rule: Rule, memory_mb: int | None
+    ) -> tuple[dict[Path, Expected], QueryResult, float]:
         """Run the reference on these databases.
 
         Returns:
             What is expected on each one where it works, its result on the first one, and its CPU seconds.
         """
         with self.turns, self._idle.borrow(self.level, (str(snapshot.parents[1]),), databases.FLAVOUR) as box:
-            run = partial(_run_queries, box, rule=rule, limits=limits, reference_of=self)
+            run = partial(self._run_reference_queries, box, rule=rule, memory_mb=memory_mb)
             results, cpu_s = run([(path, query, None) for path in paths])
             rows = {path: result.rows for path, result in zip(paths, results, strict=True) if not result.status}
 
@@ -337,14 +307,18 @@ class SqlVerifier(Verifier):
             )
         return expected, results[0], cpu_s
 
-    def _choose_time_limit(self, task: Task, checks: _Checks, snapshot: Path) -> tuple[float, dict[str, Any]]:
-        scan_s = snapshot.stat().st_size / SCANNED_BYTES_PER_S
-        fixed_limit_s = task.time_limit_s or checks.rule.time_limit_s
-        if fixed_limit_s:
-            return fixed_limit_s, {}
-        if checks.reference_s is None:
-            return max(self.cpu_s, scan_s), {}
-        return compute_reference_limit(checks.reference_s, self.reference_multiple, max(self.reference_floor_s, scan_s))
+    def _run_reference_queries(
+        self, box: Sandbox, jobs: Sequence[Job], rule: Rule, memory_mb: int | None, backwards: bool = False
+    ) -> tuple[list[QueryResult], float]:
+        """Like `run_queries`, but each machine runs the jobs only once."""
+        if not jobs:
+            return [], 0.0
+
+        def run(cpu_s: float) -> tuple[RawRun, bool]:
+            return call_queries(box, jobs, rule, self._make_limits(cpu_s, memory_mb), backwards)
+
+        modified = [path.stat().st_mtime_ns for path, _, _ in jobs]
+        return parse_run(self.run_reference((jobs, rule.duplicates, backwards, memory_mb, modified), run), len(jobs))
 
     def _make_limits(self, cpu_s: float, memory_mb: int | None) -> Limits:
         memory_bytes = (memory_mb or self.memory_mb) * MIB
@@ -368,7 +342,7 @@ def _choose_copies(original: Expected, copies: dict[Path, Expected], reference: 
     return chosen
 
 
-def _misses_rightly(result: _QueryResult, expected: Expected, original: Expected, is_thinned: bool) -> bool:
+def _misses_rightly(result: QueryResult, expected: Expected, original: Expected, is_thinned: bool) -> bool:
     """Whether the reference finds nothing on a copy, and the answer's result is one that a right query could give.
 
     Queries express "nothing" in many ways, such as 0 or NULL. If the rows that the question is about were deleted, any
@@ -378,64 +352,13 @@ def _misses_rightly(result: _QueryResult, expected: Expected, original: Expected
     return is_empty(expected.rows) and (is_empty(result.rows) or has_changed)
 
 
-def _find_failure(result: _QueryResult, expected: Expected) -> _QueryResult:
+def _find_failure(result: QueryResult, expected: Expected) -> QueryResult:
     """Return a result whose status says why `result` is wrong. The status is empty if `result` is right."""
     if result.status:
         return result
     if not expected.accepts(result.rows):
         difference = expected.explain_difference(result.rows, result.reads_a_secret)
-        return _QueryResult(status=r.WRONG_ANSWER, details=f"gives {difference}")
+        return QueryResult(status=r.WRONG_ANSWER, details=f"gives {difference}")
     if expected.is_distinct and result.repeats_a_row:
-        return _QueryResult(status=r.WRONG_ANSWER, details="gives the right rows, but repeats some; expected each once")
+        return QueryResult(status=r.WRONG_ANSWER, details="gives the right rows, but repeats some; expected each once")
     return result
-
-
-def _run_queries(
-    box: Sandbox,
-    jobs: Sequence[tuple[Path, str, int | None]],
-    rule: Rule,
-    limits: Limits,
-    reference_of: Verifier | None = None,
-    backwards: bool = False,
-) -> tuple[list[_QueryResult], float]:
-    """Run each (database, query, expected row count) under one limit. Return the results and their CPU seconds.
-
-    If `reference_of` is given, the queries are that verifier's references, and each machine runs them only once.
-    """
-    if not jobs:
-        return [], 0.0
-    request = {
-        "jobs": [(str(path), *rest) for path, *rest in jobs],
-        "duplicates": rule.duplicates,
-        "backwards": backwards,
-    }
-
-    def run() -> tuple[tuple[Any, ...], bool]:
-        outcome = retry_if_idle(
-            lambda: box.call(f"{databases.INSIDE}:run_queries", json.dumps(request).encode(), limits)
-        )
-        lines = [line.decode() for line in outcome.stdout.split(b"\n")[:-1]]
-        worked = outcome.ok and all(line.startswith('{"rows"') for line in lines)
-        return (lines, *classify_ending(outcome, limits), outcome.ended_by, outcome.cpu_s), worked
-
-    if reference_of:
-        record = run_reference_once(reference_of, (request, limits, [job[0].stat().st_mtime_ns for job in jobs]), run)
-    else:
-        record, _ = run()
-    lines, status, details, ended_by, cpu_s = record
-    results = [_parse_result(line) for line in lines]
-    ended = _QueryResult(status=status or r.RUNTIME_ERROR, details=details, was_idle=ended_by == WALL_LIMIT)
-    return results + [ended] * (len(jobs) - len(results)), cpu_s
-
-
-def _parse_result(line: str) -> _QueryResult:
-    parsed = json.loads(line, object_hook=lambda value: bytes.fromhex(value["hex"]) if "hex" in value else value)
-    if "rows" in parsed:
-        rows = _parse_rows(parsed["rows"])
-        return _QueryResult(rows, parsed["repeats_a_row"], parsed["reads_a_table"], parsed["reads_a_secret"])
-    status, details = _FAILURES[parsed["failure"]]
-    return _QueryResult(status=status, details=details, error=parsed["error"])
-
-
-def _parse_rows(rows: Sequence[Sequence[object]]) -> Rows:
-    return list(map(tuple, rows))

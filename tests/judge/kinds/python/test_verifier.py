@@ -663,14 +663,14 @@ def test_tests_find_nothing_of_others_and_a_box_that_holds_something_is_not_kept
     boxes: list[int | None] = []
     for tests in (clean, writes, clean, stays, clean):
         assert judged(python, ADD, tests).status == "passed", tests
-        boxes += [id(box) for box, _ in python._idle_sandboxes] or [None]
+        boxes += [id(box) for box, _ in python._runner.idle_sandboxes] or [None]
     assert boxes[0] == boxes[1] == boxes[2]
     assert boxes[3] is None
-    os.kill(python._idle_sandboxes[0][0]._pid, 9)
+    os.kill(python._runner.idle_sandboxes[0][0]._pid, 9)
     time.sleep(0.1)
     assert judged(python, ADD, clean).status == "passed"
     python.cleanup()
-    assert not python._idle_sandboxes
+    assert not python._runner.idle_sandboxes
 
 
 def test_one_verdict_after_another_takes_one_box_for_tests_however_many_may_be_judged_at_once(monkeypatch):
@@ -678,14 +678,14 @@ def test_one_verdict_after_another_takes_one_box_for_tests_however_many_may_be_j
     python = PythonTests(max_workers=4)
     for _ in range(3):
         assert judged(python, ADD, "assert add(1, 2) == 3").status == "passed"
-    assert len(python._idle_sandboxes) == 1
+    assert len(python._runner.idle_sandboxes) == 1
     python.cleanup()
 
 
 def test_a_lost_verifier_gives_its_box_back_whenever_the_garbage_collector_finds_it():
     python = PythonTests(max_workers=1)
     assert judged(python, ADD, "assert add(1, 2) == 3").status == "passed"
-    ((box, _),) = python._idle_sandboxes
+    ((box, _),) = python._runner.idle_sandboxes
     vars(python)["itself"] = python
     del python
 
@@ -713,7 +713,7 @@ def test_a_report_that_is_nested_too_deep_to_read_fails_the_answer(python):
 def test_tests_may_leave_replaced_what_empties_their_box(python):
     tests = "import os\nos.walk = os.remove = None\nopen('a', 'w').close()\nassert add(1, 2) == 3\n"
     assert judged(python, ADD, tests, reference=ADD).status == "passed"
-    assert not python._idle_sandboxes
+    assert not python._runner.idle_sandboxes
 
 
 def test_what_tests_execute_of_an_answers_text_touches_no_other_verdict(python):
@@ -766,7 +766,7 @@ def order():
 
 def test_an_answer_is_not_blamed_where_the_system_ends_the_tests_box(python):
     assert judged(python, ADD, "assert add(1, 2) == 3\n").status == "passed"
-    ((box, _),) = python._idle_sandboxes
+    ((box, _),) = python._runner.idle_sandboxes
     threading.Timer(0.3, os.kill, (box._pid, 9)).start()
     assert judged(python, ADD, "import time\ntime.sleep(0.7)\nassert add(1, 2) == 3\n").status == "passed"
 
@@ -782,7 +782,7 @@ def test_tests_that_crash_on_what_an_answer_gives_them_are_no_fault_of_ours(pyth
 def test_a_box_whose_tests_gave_no_report_serves_no_others(python):
     silent = "import os\nassert add(1, 2) == 3\nos._exit(0)\n"
     assert judged(python, ADD, silent).status == "infra_error"
-    assert not python._idle_sandboxes
+    assert not python._runner.idle_sandboxes
 
 
 def test_files_of_tests_that_cannot_be_written_are_named(python):

@@ -26,6 +26,7 @@ from haloforge.judge.importers.guesses.plain import convert_types, drop_table_nu
 from haloforge.judge.importers.guesses.unread_tests import UnreadTests, find_own_name, refuse_blank_answer
 from haloforge.judge.importers.shapes.image_questions import name_images
 from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.kinds import list_kind_names, list_kinds
 from haloforge.judge.kinds.project import places
 from haloforge.judge.kinds.project.keys import hide_project_keys
 from haloforge.judge.profiles import PROFILES
@@ -39,6 +40,8 @@ function.
 
 _QUESTION_FIELDS = ("question", "problem", "instruction", "text")
 """The fields that may hold the question if a row for a custom verifier has no `prompt`."""
+_GUESSED_KINDS = (*checks.KINDS_WITH_TESTS, "compile_only", "answers", "project", "sql", "line_repair")
+"""The kinds whose rows may be written in several ways. Any other kind gets its fields as they are."""
 _TEXT_SETTINGS = ("language", "entry_point", "compare", "validator_flags", "cflags")
 _LABELS = (EVALUATION_KEY, "category", shapes.OWN_KEY)
 """Fields that stay in the metadata, where haloforge reads them."""
@@ -205,6 +208,12 @@ def _import_checks(row: Row, own: Row, plain: Row, folder: Path, record: FieldRe
     read_fields: tuple[str, ...] = OWN_FIELDS
     kind_fields: Row = {}
     record.keep("tests_kind")
+
+    kind = row.get("tests_kind")
+    if kind and kind not in _GUESSED_KINDS and kind in list_kind_names():
+        keys = list_kinds()[kind].keys
+        record.keep(*keys)
+        return {name: row[name] for name in ("tests_kind", *keys) if name in row}, read_fields + keys
 
     if "images" in own:
         read_fields += images.IMAGE_FIELDS

@@ -7,6 +7,8 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Turn
 from haloforge.judge.importers.field_use import FieldReport
 from haloforge.judge.importers.spreadsheets import import_spreadsheet
+from haloforge.judge.kinds import list_kinds
+from haloforge.judge.kinds.record import Kind
 from haloforge.judge.tasks.prompts import format_prompt_row, parse_task, read_prompts
 from tests.support.cli import app
 from tests.support.set_rows import FUNCTION_ROWS, PROGRAM_ROWS
@@ -172,3 +174,21 @@ def test_a_mapping_overrules_the_guesses_in_a_spreadsheet(tmp_path):
     )
     ((_, row),) = import_spreadsheet(file, ["t"], {"prompt": "Asked As", "reference": "SQL"})
     assert (row["prompt"], row["reference"]) == ("Name?", ["SELECT a FROM t"])
+
+
+def test_a_new_kind_gets_its_fields_without_a_guess(tmp_path, monkeypatch):
+    class Regex(Kind):
+        name, keys = "regex", ("matches",)
+
+        def read(self, row, folder):
+            return {"tests": json.dumps(row["matches"])}
+
+        def write(self, task):
+            return {"matches": json.loads(task.tests)}
+
+    monkeypatch.setitem(list_kinds(), "regex", Regex())
+    row = {"prompt": "Digits.", "tests_kind": "regex", "matches": ["12"]}
+    task = parse_task(row)
+    assert format_prompt_row(task) == row | {"id": task.id}
+    assert task.id != parse_task(row | {"matches": ["3"]}).id
+    assert describe(tmp_path, row) == ["prompt, tests_kind, matches"]

@@ -50,7 +50,7 @@ def import_checks(row: Row, read: tuple[str, ...], record: FieldRecord) -> Row:
     kind = _detect_tests_kind(row, tests, read)
     if kind in ("compile_only", "project", "line_repair"):
         return {"tests_kind": kind}
-    if kind not in _KINDS_WITH_TESTS:
+    if kind not in KINDS_WITH_TESTS:
         raise BadInput(f"tests_kind is {kind!r}, but the row lacks what that kind needs (docs/reference/tasks.md)")
 
     tests = add_further_tests(row, read, tests, kind, record)
@@ -179,7 +179,7 @@ _KIND_DESCRIPTIONS = {
     "go_test": "a Go test file with a package line and Test functions",
     "append_go_test": "Go Test functions without a package line",
 }
-_KINDS_WITH_TESTS = ("stdio", "files", *_MATCHES_KIND)
+KINDS_WITH_TESTS = ("stdio", "files", *_MATCHES_KIND)
 _FOREIGN_FRAMEWORK = re.compile(
     r"\b(?:boost/test|cppunit|CppUTest|criterion(?=/)|NUnit|Xunit|Microsoft\.VisualStudio\.TestTools)\b"
 )

@@ -16,9 +16,10 @@ from pathlib import Path
 
 from benchmarks.learning.studies import STUDENT, Study, format_gain, format_rate, print_table, read_public_set
 from haloforge.core import records as r
-from haloforge.data.files import read_all_rows, write_rows
+from haloforge.data.files import write_rows
 from haloforge.data.overlap import find_leaks
 from haloforge.judge.answers.lexing import mask_literals
+from haloforge.judge.importers.foreign_rows import read_all_rows
 from haloforge.judge.importers.sources.files import Row
 
 CONFIG, SFT_CONFIG = (Path(__file__).with_name(name) for name in ("contest.yaml", "contest_sft.yaml"))

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from haloforge.benchmark.results import read_result
-from haloforge.data.files import read_all_rows
+from haloforge.judge.importers.foreign_rows import read_all_rows
 from haloforge.judge.importers.sources.files import Row
 from haloforge.model.metadata import read_json_object
 from haloforge.processes.children import HALOFORGE, run_child

@@ -123,8 +123,9 @@ def split(
     debug: Debug = False,
 ) -> None:
     """Split a file into training and held-out rows. Rows on one problem or function stay together."""
-    from haloforge.data.files import SPLIT_COMMAND, read_joined_rows, write_selections
+    from haloforge.data.files import SPLIT_COMMAND, write_selections
     from haloforge.data.splitting import LEFT_OUT, SURPLUS, is_mined, split_mined_rows, split_rows
+    from haloforge.judge.importers.foreign_rows import read_joined_rows
     from haloforge.judge.importers.sources.sources import find_base_folder, find_source, locate_outputs
 
     with exit_on_error(debug):
@@ -166,7 +167,8 @@ def decontaminate(
     debug: Debug = False,
 ) -> None:
     """Remove rows that overlap with evaluation data, and say which and why."""
-    from haloforge.data.files import find_leaking_rows, read_joined_rows, write_selections
+    from haloforge.data.files import find_leaking_rows, write_selections
+    from haloforge.judge.importers.foreign_rows import read_joined_rows
     from haloforge.judge.importers.sources.sources import find_base_folder, find_source, locate_outputs
 
     with exit_on_error(debug):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -12,58 +11,15 @@ from haloforge.core.files import format_json_line, hold_output, replace_file, re
 from haloforge.core.ownership import remember_written, require_own_file, was_written
 from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
-from haloforge.judge.importers.columns import Columns, check_columns, map_columns, refuse_missing_columns
 from haloforge.judge.importers.conversations import parse_sft_row
-from haloforge.judge.importers.folders.layouts import has_tasks, read_folder
-from haloforge.judge.importers.guesses.images import parse_images, rebase_paths
-from haloforge.judge.importers.guesses.sql import is_sql_row, rebase_database
-from haloforge.judge.importers.shapes import find_set_format, report_sets
-from haloforge.judge.importers.shapes.image_questions import gather_images
-from haloforge.judge.importers.sources.files import PlacedRow, Row
-from haloforge.judge.importers.sources.sources import find_base_folder, find_source, read_source_rows
+from haloforge.judge.importers.foreign_rows import list_images, read_placed_rows, rebase_row
+from haloforge.judge.importers.guesses.sql import is_sql_row
+from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.importers.sources.sources import find_base_folder, find_source
 from haloforge.judge.kinds import get_subject
-from haloforge.judge.kinds.project.keys import hide_project_keys
-from haloforge.judge.kinds.project.places import rebase_project
-from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import add_solution, parse_prompt, parse_task
 
 SPLIT_COMMAND = "data split"
-
-
-def read_all_rows(path: Path) -> list[Row]:
-    """Return the rows of a source unchanged. Raises BadInput if there are none."""
-    rows = [row for _, row in _read_placed_rows(path)]
-    if not rows:
-        raise BadInput(f"{path} has no rows")
-    report_sets(path, Counter(shape.name if shape else "" for shape in map(find_set_format, rows)))
-    return rows
-
-
-def read_joined_rows(paths: Sequence[Path], columns: Columns) -> list[Row]:
-    """Return the rows of several sources, with their columns renamed, and their relative paths based on the first."""
-    check_columns(columns)
-    renamed = {field: column for field, column in columns.items() if column}
-    base = find_base_folder(paths[0])
-    joined: list[Row] = []
-    for path in paths:
-        rows = read_all_rows(path)
-        refuse_missing_columns(columns, {name: None for row in rows for name in row}, path)
-        rows = [map_columns(row, renamed) for row in rows]
-
-        folder = find_base_folder(path)
-        joined += rows if folder == base else [_rebase(row, folder, base / path.name) for row in rows]
-    return joined
-
-
-def _read_placed_rows(path: Path) -> Iterator[PlacedRow]:
-    """Yield (place, row). A published folder may have tasks of an unsupported kind, so these are only warned of."""
-    if not (path.is_dir() and has_tasks(path)):
-        yield from read_source_rows(path, "input")
-        return
-
-    unreadable: dict[str, str] = {}
-    yield from read_folder(path, unreadable.__setitem__)
-    BadRows().leave_out(unreadable)
 
 
 def write_rows(path: Path, rows: Iterable[Row], folder: Path) -> None:
@@ -110,14 +66,7 @@ def write_selections(
 
 
 def _format_lines(path: Path, rows: Iterable[Row], folder: Path) -> Iterator[str]:
-    return (format_json_line(_rebase(row, folder, path)) for row in rows)
-
-
-def _rebase(row: Row, folder: Path, file: Path) -> Row:
-    """Return the row with its relative paths, which begin in `folder`, as they would be in `file`."""
-    rebased = rebase_paths(gather_images(row), folder, file)
-    rebased = rebase_project(hide_project_keys(rebased, folder), folder, file)
-    return rebase_database(rebased, folder, file)
+    return (format_json_line(rebase_row(row, folder, path)) for row in rows)
 
 
 def extract_question(row: Row, folder: Path = Path()) -> str:
@@ -132,7 +81,7 @@ def extract_question(row: Row, folder: Path = Path()) -> str:
 
 
 def _list_questions(row: Row, folder: Path) -> list[str]:
-    if images := parse_images(gather_images(row), folder):
+    if images := list_images(row, folder):
         return [get_subject(Task("", "", images=images))]
     with contextlib.suppress(BadInput):  # SFT rows may name a database that is not on this machine
         if is_sql_row(row):
@@ -181,5 +130,5 @@ def read_measured_texts(names: Iterable[str]) -> Iterator[tuple[str, str]]:
         else:
             path = find_source(name, "what it is compared with")
             folder = find_base_folder(path)
-            for place, row in _read_placed_rows(path):
+            for place, row in read_placed_rows(path):
                 yield f"{path.name}, {place}", extract_question(row, folder)

@@ -23,7 +23,7 @@ from haloforge.core.records import LineRepair, Task
 from haloforge.data.hub import fetch_pinned_files
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.data.repair_prompts import write_prompt
-from haloforge.judge.importers.guesses.line_repairs import KIND, straighten_quotes
+from haloforge.judge.importers.guesses.line_repairs import straighten_quotes
 from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier, remove_comments, split_tokens
 from haloforge.judge.tasks.prompts import format_prompt_row
@@ -78,7 +78,7 @@ def read_with_fixes(split: str, given: Path | None) -> Iterator[Row]:
 
 
 def _make_row(id_: str, repair: LineRepair) -> Row:
-    task = Task(f"repairs/{id_}", write_prompt(repair), "c", tests_kind=KIND, repair=repair)
+    task = Task(f"repairs/{id_}", write_prompt(repair), "c", tests_kind="line_repair", repair=repair)
     return format_prompt_row(task)
 
 

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from statistics import quantiles
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
-from haloforge.data.files import extract_question, read_all_rows
+from haloforge.data.files import extract_question
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.importers.columns import Columns, check_columns, map_columns, refuse_missing_columns
+from haloforge.judge.importers.columns import map_columns
 from haloforge.judge.importers.conversations import parse_sft_row
 from haloforge.judge.importers.field_use import FieldRecord, FieldReport
-from haloforge.judge.importers.guesses.images import parse_images
+from haloforge.judge.importers.foreign_rows import list_images, read_all_rows
 from haloforge.judge.importers.sources.files import Row, log_progress
 from haloforge.judge.importers.sources.sources import find_base_folder
 from haloforge.judge.importers.task_rows import ImportOptions
@@ -25,12 +25,9 @@ from haloforge.judge.tasks.prompts import add_solution, import_prompt
 from haloforge.judge.tasks.sft_rows import SftRow
 
 
-def describe_file(path: Path, columns: Columns | None = None) -> Iterator[str]:
+def describe_file(path: Path, columns: Mapping[str, str] | None = None) -> Iterator[str]:
     options = ImportOptions(columns=columns or {})
-    check_columns(options.columns)
-    rows = read_all_rows(path)
-    refuse_missing_columns(options.columns, {name: None for row in rows for name in row}, path)
-
+    rows = read_all_rows(path, columns)
     fields = FieldReport()
     folder = find_base_folder(path)
     tasks: list[Task] = []
@@ -97,7 +94,7 @@ def _read_row(row: Row, folder: Path, options: ImportOptions) -> tuple[Task | li
 
     record = FieldRecord()
     mapped = map_columns(row, options.columns, record)
-    if not parse_images(mapped, folder):
+    if not list_images(mapped, folder):
         with contextlib.suppress(BadInput):
             return list(parse_sft_row(mapped, record=record)), record
     return import_prompt(row, folder, options)

@@ -17,7 +17,7 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_write_error
 from haloforge.core.launch import format_command
-from haloforge.data.files import parse_for_grouping, read_all_rows, write_rows
+from haloforge.data.files import parse_for_grouping, write_rows
 from haloforge.data.grouping import write_question
 from haloforge.data.mining import Options, mine_project
 from haloforge.data.mining.kinds import KIND_NAMES
@@ -31,6 +31,7 @@ from haloforge.improve.steps import OUT_OF_TIME, StepFailed
 from haloforge.jobs.preparation.raft import check_run
 from haloforge.jobs.preparation.split import MIN_VALIDATION, TEST_SHARE, VALIDATION_SHARE
 from haloforge.judge.answers.detect import languages_of
+from haloforge.judge.importers.foreign_rows import read_all_rows
 from haloforge.judge.importers.sources.sources import (
     fetch_if_on_hub,
     find_base_folder,

@@ -9,6 +9,12 @@ from typing import Any
 
 from haloforge.core.records import ToolCall, Turn
 
+THOUGHT_FIELDS = (
+    "reasoning_content", "reasoning", "thinking", "thought", "thoughts", "think", "chain_of_thought", "cot",
+    "complex_cot", "deepseek_reasoning",
+)  # fmt: skip
+"""The fields in which APIs and datasets store an answer's reasoning separately."""
+
 
 def format_messages(turns: Iterable[Turn]) -> list[dict[str, Any]]:
     """Return the messages as a chat template takes them."""
@@ -61,3 +67,11 @@ def add_thought(answer: str, thought: Any) -> str:
         return answer
     bare_thought = thought.strip().removeprefix("<think>").removesuffix("</think>").strip()
     return f"<think>\n{bare_thought}\n</think>\n\n{answer}"
+
+
+def format_calls(message: dict[str, Any]) -> str:
+    """Write a message's tool calls as text, between the tags that most chat templates use."""
+    calls = message.get("tool_calls") or []
+    if not calls and message.get("function_call"):  # OpenAI's older form
+        calls = [message["function_call"]]
+    return "".join(f"\n<tool_call>\n{json.dumps(call, default=str)}\n</tool_call>" for call in calls)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from haloforge.judge.answers.turns import shows_thought
-from haloforge.judge.importers.guesses.messages import THOUGHT_FIELDS
+from haloforge.judge.messages import THOUGHT_FIELDS
 
 CUT_OFF = "the reply was cut off"
 REFUSED = "the service refused to answer"

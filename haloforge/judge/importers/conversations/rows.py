@@ -22,12 +22,7 @@ from haloforge.judge.importers.conversations.formats import (
 from haloforge.judge.importers.conversations.quality import list_quality_labels
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.fields import read_first_field
-from haloforge.judge.importers.guesses.messages import (
-    CONVERSATION_FIELDS,
-    THOUGHT_FIELDS,
-    is_conversation,
-    split_tool_turns,
-)
+from haloforge.judge.importers.guesses.messages import CONVERSATION_FIELDS, is_conversation, split_tool_turns
 from haloforge.judge.importers.guesses.questions import add_context, read_context
 from haloforge.judge.importers.guesses.sql import is_sql_row
 from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS, parse_schemas
@@ -35,7 +30,7 @@ from haloforge.judge.importers.shapes import find_set_format
 from haloforge.judge.importers.sources.files import Row, parse_structure
 from haloforge.judge.importers.task_rows import ImportOptions
 from haloforge.judge.kinds import get_form, get_kind
-from haloforge.judge.messages import add_thought, format_messages
+from haloforge.judge.messages import THOUGHT_FIELDS, add_thought, format_messages
 from haloforge.judge.tasks.prompts import (
     add_solution,
     format_prompt_row,

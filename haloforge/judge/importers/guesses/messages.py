@@ -12,7 +12,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import ToolCall, Turn
 from haloforge.judge.importers.guesses.tool_use import parse_calls
 from haloforge.judge.importers.sources.files import shorten
-from haloforge.judge.messages import add_thought
+from haloforge.judge.messages import THOUGHT_FIELDS, add_thought
 
 _CALLERS = ("function_call", "tool_call")
 """In ShareGPT's form, these speakers are the assistant, and their text is its calls as JSON."""
@@ -25,11 +25,6 @@ _ROLES = {
 """Maps each common name of a speaker to its role in chat templates."""
 
 CONVERSATION_FIELDS = ("messages", "conversations", "conversation")
-THOUGHT_FIELDS = (
-    "reasoning_content", "reasoning", "thinking", "thought", "thoughts", "think", "chain_of_thought", "cot",
-    "complex_cot", "deepseek_reasoning",
-)  # fmt: skip
-"""The fields in which APIs and datasets store an answer's reasoning separately."""
 _WEIGHT_FIELDS = ("weight", "train", "training", "loss", "loss_mask", "step_loss_mask")
 _ASSISTANT_TURN_START = re.compile(
     r"<\|im_start\|>assistant|assistant<\|end_header_id\|>|<start_of_turn>model|<[|｜]assistant[|｜]>|\[/INST\]"

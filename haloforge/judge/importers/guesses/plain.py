@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import datetime
 import decimal
-import json
 from collections.abc import Mapping
 from typing import Any
 
 from haloforge.judge.answers.turns import choose_final_turn, opens_thought, remove_thoughts
+from haloforge.judge.messages import format_calls
 
 _INPUT_FIELDS = ("input", "inputs", "base_input", "plus_input")
 _OUTPUT_FIELDS = ("output", "outputs", "expected_output", "expected_outputs")
@@ -110,14 +110,6 @@ def _read_messages(messages: list[dict[str, Any]]) -> str:
     if len(turns) == 1:
         return turns[0]
     return choose_final_turn([remove_thoughts(turn) for turn in turns])
-
-
-def format_calls(message: dict[str, Any]) -> str:
-    """Write a message's tool calls as text, between the tags that most chat templates use."""
-    calls = message.get("tool_calls") or []
-    if not calls and message.get("function_call"):  # OpenAI's older form
-        calls = [message["function_call"]]
-    return "".join(f"\n<tool_call>\n{json.dumps(call, default=str)}\n</tool_call>" for call in calls)
 
 
 def _read_content(message: dict[str, Any]) -> str:

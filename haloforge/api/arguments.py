@@ -23,10 +23,7 @@ from haloforge import config as schema
 from haloforge.config import ConfigLayer, RaftConfig, ResolvedConfig, SftConfig
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import format_json_line, stop_on_write_error, write_text
-from haloforge.judge.importers.guesses.plain import convert_types, drop_table_nulls
-from haloforge.judge.importers.guesses.sql import is_sql_row
-from haloforge.judge.importers.sources.files import is_row_file
-from haloforge.judge.importers.sources.sources import name_source
+from haloforge.judge.importers import convert_types, drop_table_nulls, is_row_file, is_sql_row, name_source
 from haloforge.judge.kinds.sql.engines import refuse_address
 from haloforge.judge.verifiers import Verifier
 from haloforge.judge.verifiers.pickled import (

@@ -15,8 +15,7 @@ from haloforge.core.records import PASSED, Answer, Task
 from haloforge.core.texts import read_text
 from haloforge.data.audit import audit, can_mutate
 from haloforge.judge.answers.detect import parse_language
-from haloforge.judge.importers.replies import has_fences
-from haloforge.judge.importers.typed import open_notebook, read_tests
+from haloforge.judge.importers import has_fences, open_notebook, read_tests
 from haloforge.judge.judge import Judge, get_judge
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.tasks.answers import make_answer

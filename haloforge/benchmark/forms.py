@@ -17,7 +17,7 @@ from haloforge.benchmark.own_answers import read_own_answers
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, Turn
 from haloforge.judge.images import make_white_image
-from haloforge.judge.importers.conversations import parse_sft_row
+from haloforge.judge.importers import parse_sft_row
 from haloforge.judge.kinds import get_family, get_form
 from haloforge.judge.languages import get_title
 from haloforge.judge.profiles import FUNCTION_ENDS, PYTHON_STOP

@@ -22,7 +22,7 @@ from haloforge.data.questions import ShownDatabase, read_questions
 from haloforge.evaluation.verifier_settings import build_verifier_arguments, list_verifier_languages
 from haloforge.jobs.preparation.run_store import list_named_files
 from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows
-from haloforge.judge.importers.sources.sources import is_hub_name, name_source
+from haloforge.judge.importers import is_hub_name, name_source
 from haloforge.judge.provenance import digest_values
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import KeepUnread, finish_prompt, name_function, read_prompts

@@ -15,10 +15,16 @@ from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.core.texts import decode_text
 from haloforge.judge.answers.detect import parse_language
-from haloforge.judge.importers.replies import has_fences
-from haloforge.judge.importers.sources.files import is_row_file, log_progress
-from haloforge.judge.importers.sources.sources import find_source, is_hub_name
-from haloforge.judge.importers.typed import open_notebook, read_cases, read_tests
+from haloforge.judge.importers import (
+    find_source,
+    has_fences,
+    is_hub_name,
+    is_row_file,
+    log_progress,
+    open_notebook,
+    read_cases,
+    read_tests,
+)
 from haloforge.judge.judge import Judge
 from haloforge.judge.provenance import Provenance, digest_values
 from haloforge.judge.tasks.answers import RowAnswer, UnusableRow, make_answer, read_answers

@@ -11,11 +11,16 @@ from haloforge.core.files import format_json_line, hold_output, replace_file, re
 from haloforge.core.ownership import remember_written, require_own_file, was_written
 from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
-from haloforge.judge.importers.conversations import parse_sft_row
-from haloforge.judge.importers.foreign_rows import list_images, read_placed_rows, rebase_row
-from haloforge.judge.importers.guesses.sql import is_sql_row
-from haloforge.judge.importers.sources.files import Row
-from haloforge.judge.importers.sources.sources import find_base_folder, find_source
+from haloforge.judge.importers import (
+    Row,
+    find_base_folder,
+    find_source,
+    is_sql_row,
+    list_images,
+    parse_sft_row,
+    read_placed_rows,
+    rebase_row,
+)
 from haloforge.judge.kinds import get_subject
 from haloforge.judge.tasks.prompts import add_solution, parse_prompt, parse_task
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from haloforge.core.errors import BadInput
 from haloforge.data.hub import fetch_pinned_files
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.importers import Row
 from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.profiles import GEOQUERY
 from haloforge.judge.tasks.prompts import parse_task

@@ -15,16 +15,17 @@ from haloforge.core.files import write_text
 from haloforge.core.records import Task
 from haloforge.data.prepare import tasks
 from haloforge.data.sets import SETS
-from haloforge.judge.importers.sources.files import is_data_file
-from haloforge.judge.importers.sources.sources import (
+from haloforge.judge.importers import (
+    ImportOptions,
     find_base_folder,
     find_source,
+    has_images,
     has_only_data,
+    is_data_file,
     is_hub_name,
     name_source,
     read_source_rows,
 )
-from haloforge.judge.importers.task_rows import ImportOptions, has_images
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
 
 IMAGE_SETS = tuple(name for name, data in SETS.items() if data.has_images)

@@ -24,15 +24,18 @@ from haloforge.data.hub import HubSource, fetch_file, fetch_files
 from haloforge.data.reasons import Reasons
 from haloforge.data.sets import SETS, DataSet
 from haloforge.judge.answers.extract import extract_code
-from haloforge.judge.importers.guesses.images import rebase_paths
-from haloforge.judge.importers.guesses.messages import is_conversation, parse_turns
-from haloforge.judge.importers.sources.data_sets import is_saved_set
-from haloforge.judge.importers.sources.files import Row, is_data_file, read_rows
-from haloforge.judge.importers.sources.sources import (
+from haloforge.judge.importers import (
+    Row,
     find_source,
+    is_conversation,
+    is_data_file,
+    is_saved_set,
     list_distinct_files,
     list_source_files,
+    parse_turns,
+    read_rows,
     read_source_rows,
+    rebase_paths,
 )
 from haloforge.judge.kinds import get_subject
 from haloforge.judge.messages import format_messages

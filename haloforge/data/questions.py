@@ -10,7 +10,7 @@ from pathlib import Path
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
-from haloforge.judge.importers.spreadsheets import import_spreadsheet, read_sheet_id
+from haloforge.judge.importers import import_spreadsheet, read_sheet_id
 from haloforge.judge.kinds.sql.databases import store_database
 from haloforge.judge.kinds.sql.prompting import choose_tables
 from haloforge.judge.kinds.sql.verifier import SqlVerifier

@@ -23,8 +23,7 @@ from haloforge.core.records import LineRepair, Task
 from haloforge.data.hub import fetch_pinned_files
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.data.repair_prompts import write_prompt
-from haloforge.judge.importers.guesses.line_repairs import straighten_quotes
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.importers import Row, straighten_quotes
 from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier, remove_comments, split_tokens
 from haloforge.judge.tasks.prompts import format_prompt_row
 

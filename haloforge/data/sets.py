@@ -14,10 +14,7 @@ from pathlib import Path
 from haloforge.data import geoquery, repairs, structured_regex
 from haloforge.data.hub import HubSource
 from haloforge.judge.answers.extract import extract_code
-from haloforge.judge.importers.shapes import image_sets
-from haloforge.judge.importers.shapes.common import add_starter
-from haloforge.judge.importers.shapes.functions import find_mbpp_head, find_mbpp_split
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.importers import Row, add_starter, find_mbpp_head, find_mbpp_split, image_sets
 from haloforge.judge.languages import LANGUAGES, get_title
 
 

@@ -16,7 +16,7 @@ from haloforge.core.records import Task
 from haloforge.data.files import parse_for_grouping
 from haloforge.data.grouping import group_tasks, write_question
 from haloforge.data.overlap import assign_groups
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.importers import Row
 from haloforge.judge.kinds import get_family, get_kind
 from haloforge.judge.tasks.prompts import parse_task
 

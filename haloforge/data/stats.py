@@ -13,13 +13,18 @@ from haloforge.core.records import Task
 from haloforge.data.files import extract_question
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.importers.columns import map_columns
-from haloforge.judge.importers.conversations import parse_sft_row
-from haloforge.judge.importers.field_use import FieldRecord, FieldReport
-from haloforge.judge.importers.foreign_rows import list_images, read_all_rows
-from haloforge.judge.importers.sources.files import Row, log_progress
-from haloforge.judge.importers.sources.sources import find_base_folder
-from haloforge.judge.importers.task_rows import ImportOptions
+from haloforge.judge.importers import (
+    FieldRecord,
+    FieldReport,
+    ImportOptions,
+    Row,
+    find_base_folder,
+    list_images,
+    log_progress,
+    map_columns,
+    parse_sft_row,
+    read_all_rows,
+)
 from haloforge.judge.profiles import get_profile
 from haloforge.judge.tasks.prompts import add_solution, import_prompt
 from haloforge.judge.tasks.sft_rows import SftRow

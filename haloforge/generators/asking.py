@@ -19,7 +19,7 @@ from haloforge.core.gaps import Gap
 from haloforge.core.records import SampleRequest, Task
 from haloforge.judge.answers.extract import remove_thoughts
 from haloforge.judge.images import read_image
-from haloforge.judge.importers.guesses.plain import format_calls
+from haloforge.judge.importers import format_calls
 from haloforge.judge.kinds import get_form, get_kind
 from haloforge.judge.messages import format_server_messages
 from haloforge.model.infill_cutting import cut_middle

@@ -18,7 +18,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ENVIRONMENT_LOST, TOO_MANY_CALLS, Episode, Task, ToolCall, Turn
-from haloforge.judge.importers.guesses.tool_use import parse_calls
+from haloforge.judge.importers import parse_calls
 from haloforge.judge.kinds import get_kind
 from haloforge.judge.messages import format_messages
 from haloforge.judge.tools.definitions import ToolSettings

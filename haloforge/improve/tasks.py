@@ -31,12 +31,12 @@ from haloforge.improve.steps import OUT_OF_TIME, StepFailed
 from haloforge.jobs.preparation.raft import check_run
 from haloforge.jobs.preparation.split import MIN_VALIDATION, TEST_SHARE, VALIDATION_SHARE
 from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.importers.foreign_rows import read_all_rows
-from haloforge.judge.importers.sources.sources import (
+from haloforge.judge.importers import (
     fetch_if_on_hub,
     find_base_folder,
     has_only_data,
     list_source_files,
+    read_all_rows,
 )
 from haloforge.judge.kinds.project.request import parse_variables
 from haloforge.judge.kinds.sql.databases import find_snapshot, store_database

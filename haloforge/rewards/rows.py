@@ -8,8 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.records import Task
-from haloforge.judge.importers.sources.files import Row
-from haloforge.judge.importers.sources.sources import find_source
+from haloforge.judge.importers import Row, find_source
 from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks.hints import add_language_hint
 from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts

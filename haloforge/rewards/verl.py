@@ -14,8 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from haloforge.core.records import UNDECIDED, VerifyResult
-from haloforge.judge.importers.sources.files import Row
-from haloforge.judge.importers.verl_rows import import_verl_arguments
+from haloforge.judge.importers import Row, import_verl_arguments
 from haloforge.judge.kinds import get_kind
 from haloforge.rewards.rows import Sources, make_messages, make_task_row, read_tasks
 from haloforge.rewards.settings import RewardSettings

@@ -21,7 +21,7 @@ from haloforge.jobs.preparation.split import separate_validation
 from haloforge.jobs.preparation.tasks import (
     digest_schemas,
 )
-from haloforge.judge.importers.field_use import FieldReport
+from haloforge.judge.importers import FieldReport
 from haloforge.judge.provenance import Changes, Provenance
 from haloforge.judge.tasks.prompts import format_placeless_row
 from haloforge.judge.tasks.sft_rows import SftRow

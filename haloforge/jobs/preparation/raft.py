@@ -45,7 +45,7 @@ from haloforge.jobs.preparation.tasks import (
 )
 from haloforge.jobs.preparation.tools import offer_tools, require_tool_format, use_environment_reward
 from haloforge.jobs.preparation.unfit_tasks import Earlier, drop_unfit_tasks
-from haloforge.judge.importers.field_use import FieldReport
+from haloforge.judge.importers import FieldReport
 from haloforge.judge.kinds import get_form, get_kind
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.tasks.bad_rows import BadRows

@@ -15,9 +15,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Task, Turn
 from haloforge.judge.answers.extract import find_fenced_blocks, parse_language
 from haloforge.judge.answers.turns import shows_thought
-from haloforge.judge.importers.guesses.messages import parse_turns, split_tool_turns
-from haloforge.judge.importers.guesses.questions import split_reference
-from haloforge.judge.importers.sources.sources import find_source, read_source_rows
+from haloforge.judge.importers import find_source, parse_turns, read_source_rows, split_reference, split_tool_turns
 from haloforge.judge.kinds import get_form, get_kind
 from haloforge.judge.tasks.prompts import add_solution
 from haloforge.judge.tasks.sft_rows import SftRow

@@ -11,8 +11,7 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task, TrainingExample
 from haloforge.jobs.preparation.leaks import drop_leaked_rows
-from haloforge.judge.importers.conversations import read_sft_rows
-from haloforge.judge.importers.sources.sources import find_source
+from haloforge.judge.importers import find_source, read_sft_rows
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.model.rendering import load_tokenizer
 from haloforge.trainer.sft import make_examples

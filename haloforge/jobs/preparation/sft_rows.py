@@ -15,9 +15,7 @@ from haloforge.config import SftConfig
 from haloforge.config.blocks import Sources, format_sources, list_sources
 from haloforge.core.errors import BadInput
 from haloforge.core.files import format_json_line
-from haloforge.judge.importers.conversations import read_sft_rows
-from haloforge.judge.importers.field_use import FieldReport
-from haloforge.judge.importers.sources.sources import digest_source, find_source, find_validation_split
+from haloforge.judge.importers import FieldReport, digest_source, find_source, find_validation_split, read_sft_rows
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.migrations.sft import recognise_rows
 from haloforge.run.folders.sft import SftFolder

@@ -24,9 +24,7 @@ from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.initial_tasks import InitialTasks
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.split import add_test_set, draw_split, drop_seen_tasks, find_seen_tasks
-from haloforge.judge.importers.conversations import read_sft_rows
-from haloforge.judge.importers.field_use import FieldReport
-from haloforge.judge.importers.sources.sources import find_source
+from haloforge.judge.importers import FieldReport, find_source, read_sft_rows
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import EVALUATION_KEY, KeepUnread, Untested, read_prompts, refuse_evaluation_data
 from haloforge.judge.verifiers.registry import choose_unread

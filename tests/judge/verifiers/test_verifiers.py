@@ -398,8 +398,8 @@ def test_a_compiler_that_is_broken_is_our_fault_and_a_sample_that_says_so_is_not
     broken.chmod(0o755)
     tmp_path.chmod(0o755)
     shown = GCCVerifier(max_workers=1, mounts=[str(tmp_path)])
-    for module in ("programs", "languages"):
-        monkeypatch.setattr(f"haloforge.judge.verifiers.{module}.find_tool_path", lambda tool: str(broken))
+    for module in ("kinds.program.verifier", "verifiers.builds"):
+        monkeypatch.setattr(f"haloforge.judge.{module}.find_tool_path", lambda tool: str(broken))
     result = shown.verify("int main(void) { return 0; }", task(language="c"))
     assert (result.status, result.reward) == ("infra_error", None)
     assert "gcc is broken on this node" in str(result.error)

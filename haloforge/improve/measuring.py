@@ -34,6 +34,7 @@ from haloforge.improve.steps import EXPORT_STEP, allow_failure
 from haloforge.jobs.preparation.general import with_builtin_verifier
 from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks, read_tasks_for
 from haloforge.judge.code_digest import digest_verifier_code
+from haloforge.judge.kinds import get_kind
 from haloforge.progress.terminal import show, summarise_error
 from haloforge.run.folders.run import EVALUATION_FILES, RunFolder
 from haloforge.run.folders.statistics import Checkpoint, get_provenance, get_split
@@ -154,7 +155,8 @@ def _test(job: Job, name: Measurement, model: str, checkpoint: Checkpoint, perce
     sets = get_split(run.statistics)["groups"].values()
     groups = {id_: str(number) for members in sets for id_, number in members.items() if id_ in tasks}
     benchmark = Benchmark(config, folder.held_out.stem, tasks, folder.locate_result(name), samples=0, groups=groups)
-    settings = {"project_form": config.generation.project_form} if any(task.place for task in tasks.values()) else {}
+    has_forms = any(get_kind(task).has_forms for task in tasks.values())
+    settings = {"project_form": config.generation.project_form} if has_forms else {}
     measured = benchmarks.Measurement(verified, {}, settings, provenance=get_provenance(run.statistics))
     benchmarks.write_result(benchmark, model, measured)
 

@@ -71,6 +71,12 @@ def test_a_language_is_added_as_the_page_says(tmp_path, home):
 
 
 @pytest.mark.long
+def test_a_kind_of_task_is_added_as_the_page_says(tmp_path, home):
+    (said,) = follow("Add a kind of task, step by step", tmp_path)
+    assert re.findall(r'"status": "(\w+)"', said) == ["passed", "tests_failed"]
+
+
+@pytest.mark.long
 def test_a_test_framework_is_added_as_the_page_says(tmp_path, home):
     follow(r"Add a C or C\+\+ test framework", tmp_path)
 

@@ -19,6 +19,7 @@ from haloforge.data.lineage import InheritedRole, inherit_roles
 from haloforge.data.overlap import assign_groups
 from haloforge.data.splitting import LEFT_OUT, SURPLUS, split_mined_tasks
 from haloforge.jobs.preparation.leaks import drop_leaks, find_shown_tasks, find_tasks_like_examples
+from haloforge.judge.kinds import get_family
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Split, make_split
 
@@ -71,7 +72,7 @@ def draw_split(
         test_size = _choose_size(settings.holdout, TEST_SHARE, len(tasks), len(split["test"]), len(new_ids))
 
     drawn_ids = _drop_shown(new_ids, tasks, group_of)
-    if settings.functions and drawn_ids and all(task.place for task in tasks.values()):
+    if settings.functions and drawn_ids and all(map(get_family, tasks.values())):
         test, validation, left_out = _draw_mined([tasks[id_] for id_ in drawn_ids], test_size, validation_size, config)
     else:
         test, validation = _draw(drawn_ids, group_of, test_size, validation_size, config.seed)

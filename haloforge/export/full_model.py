@@ -67,7 +67,7 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
     statistics = source.run.statistics if source.run else None
     # A copied model keeps its own card, which names its base model.
     if adapter or statistics or not (out / "README.md").exists():
-        card_base = Path(statistics["run"].get("base", base)) if statistics else base
+        card_base = Path(statistics["run"]["base"] or base) if statistics else base
         write_card(out, card_base, source.name, statistics)
     return out
 

@@ -60,7 +60,8 @@ def start(is_released=False, **settings):
         write_excerpts(folder.path, prepared.training, prepared.held_out)
         if is_released:
             folder.statistics["schema"] = 1
-            del folder.statistics["run"]["provenance"], folder.statistics["run"]["hidden_fields"]
+            for key in ("provenance", "hidden_fields", "dropped"):
+                del folder.statistics["run"][key]
             folder.save()
             (folder.path / STORE_FILE).unlink()
     return list(changes.details), prepared
@@ -183,3 +184,13 @@ def test_a_run_of_an_earlier_release_keeps_its_prompts_and_a_new_one_shows_all_f
     _, new = start(output_dir="new")
     texts = [turn.text for turn in new.tasks["tasks.jsonl0"].conversation]
     assert texts == ["Be brief.", "Print 1.\n\nWrite the answer in C."]
+
+
+def test_a_leak_stays_out_although_a_held_out_task_has_its_id():
+    leak = "Count the harbours of the northern coast in which more than twenty boats lie through the winter"
+    begin(training=[leak, *WORDS[:3]], held_out=[f"{leak} months", "ferns"])
+    for file in map(Path, ("tasks.jsonl", "test.jsonl")):
+        file.write_text(file.read_text().replace(file.name, ""))
+
+    _, begun = start(is_released=True, output_dir="numbered")
+    assert list(start(output_dir="numbered")[1].tasks) == list(begun.tasks) == ["1", "2", "3"]

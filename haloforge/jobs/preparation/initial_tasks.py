@@ -28,10 +28,16 @@ class InitialTasks:
         for row in run.find_rows(EXCERPTS_FILE).read():
             prompts = self._held_out if row["held_out"] else self._training
             prompts[row["id"]] = row["prompt"]
+        self._split = run.statistics["run"]["split"]
 
     @property
     def ids(self) -> set[str]:
         return self._training.keys() | self._held_out.keys()
+
+    @property
+    def own_ids(self) -> set[str]:
+        """The ids from `prompts` that are in no held-out set. A named set's file may use the same ids."""
+        return {*self._training, *self._split["validation"], *self._split["unused"]} if self._training else set()
 
     def restore_ids(self, tasks: dict[str, Task], is_held_out: bool = False) -> dict[str, Task]:
         """Give tasks the ids that they had. A row without one gets a digest of its content, which any edit changes."""

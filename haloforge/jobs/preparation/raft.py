@@ -197,7 +197,9 @@ def _import_tasks(config: RaftConfig, demo: DemoFolder | None, resumed: RunFolde
     # A resumed run whose tasks are exactly those that it began with has nothing to leave out.
     checks_leaks = demo is None and not config.train_on_evaluation_data
     if not (resumed and prepared.matches_stored_tasks(record["identity"])):
-        earlier = Earlier(initial.ids, not initial.have_prompts_of(prepared.every_task), record) if initial else None
+        earlier = (
+            Earlier(initial.own_ids, not initial.have_prompts_of(prepared.every_task), record) if initial else None
+        )
         fit = drop_unfit_tasks(unworded.tasks, unworded.held_out, config, checks_leaks, earlier)
         dropped = sorted(prepared.tasks.keys() - fit.keys())
         prepared = replace(prepared, tasks={id_: prepared.tasks[id_] for id_ in fit}, dropped=dropped)

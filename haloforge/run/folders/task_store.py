@@ -190,4 +190,5 @@ def _find_secret_column(rows: Iterable[Row]) -> str | None:
 
     for row in rows:
         map_values(check, row.get("metadata", {}))
+        map_values(check, row.get("packed_metadata", []), "metadata")
     return next(iter(found), None)

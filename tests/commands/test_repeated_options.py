@@ -30,13 +30,13 @@ def test_every_command_is_strict():
 @pytest.mark.parametrize(
     ("words", "says"),
     [
-        ("sft train --data a --data=b", "--data  rows to train on: file, folder, pattern"),
-        ("raft train --tasks a --prompts b", "--tasks or --prompts takes one value, but was given 2"),
+        ("plan --prompts a --prompts=b", "--prompts takes one value, but was given 2"),
         ("raft train --lr 1e-5 --learning-rate 2e-5", "--learning-rate or --lr takes one value"),
         ("benchmark run --k 1 --k 5", "1,5,10,20"),
         ("export m --check --no-check", "give either --check or --no-check"),
         ("benchmark run --tasks a --set prompts=b", "prompts is given by --set and by an option of its own"),
         ("benchmark full --model m --set raft.num_cycles=9", "use --cycles"),
+        ("sft train --epochs 1 --set training.num_train_epochs=2", "training.epochs is set twice"),
         ("config show --set prompts=a --set prompts=b", "--set gives prompts twice"),
     ],
 )
@@ -61,7 +61,6 @@ def test_the_same_value_twice_drops_nothing():
     ("flags", "assignments"),
     [
         ({"model.name": "a"}, ["model=b"]),
-        ({"training.epochs": 1}, ["training.num_train_epochs=2"]),
         ({}, ["episodes.tools=[python]", "episodes.tools=[sql]"]),
         ({}, ["model=a", "model.name=b"]),
         ({}, ["verifier.args.host=a", "verifier.args={user: b}"]),

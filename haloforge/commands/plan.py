@@ -202,7 +202,7 @@ def _read_inputs(config: RaftConfig) -> tuple[str, int, PromptSizes]:
 
     folder = find_model(config.start_point)
     if base := read_adapter_config(folder).get("base_model_name_or_path"):
-        folder = find_model(str(base))
+        folder = find_model(config.model.base or str(base))
     return str(folder), ASSUMED_PROMPT_TOKENS, PromptSizes()
 
 

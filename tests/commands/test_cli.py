@@ -84,7 +84,10 @@ def test_a_groups_help_has_whole_sentences():
 
 @pytest.mark.parametrize("flag", ["--tasks", "--prompts"])
 def test_a_task_file_has_two_flags(flag):
-    assert "'gone.jsonl' not found" in CliRunner().invoke(app, ["benchmark", "run", flag, "gone.jsonl"]).output
+    assert (
+        "'gone.jsonl' not found"
+        in CliRunner().invoke(app, ["benchmark", "run", "--answers=reference", flag, "gone.jsonl"]).output
+    )
 
 
 RAFT_KEYS = {

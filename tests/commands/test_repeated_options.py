@@ -30,7 +30,7 @@ def test_every_command_is_strict():
 @pytest.mark.parametrize(
     ("words", "says"),
     [
-        ("plan --prompts a --prompts=b", "--prompts takes one value, but was given 2"),
+        ("sft train --output a --output=b", "--output takes one value, but was given 2"),
         ("raft train --lr 1e-5 --learning-rate 2e-5", "--learning-rate or --lr takes one value"),
         ("benchmark run --k 1 --k 5", "1,5,10,20"),
         ("export m --check --no-check", "give either --check or --no-check"),

@@ -15,7 +15,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.data.history import Role, convert_row
 from haloforge.demo.folder import DemoFolder, DemoStart
-from haloforge.evaluation.verifier_settings import build_verifier_arguments
+from haloforge.evaluation.verifier_settings import build_verifier_arguments, list_verifier_languages
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.jobs.preparation.commits import pin_data_sets
@@ -47,12 +47,11 @@ from haloforge.jobs.preparation.tools import offer_tools, require_tool_format, u
 from haloforge.jobs.preparation.unfit_tasks import Earlier, drop_unfit_tasks
 from haloforge.judge.importers import FieldReport
 from haloforge.judge.kinds import get_form, get_kind
-from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.hints import add_language_hint
 from haloforge.judge.tasks.prompts import finish_prompt, name_function
 from haloforge.judge.tasks.sft_rows import SftRow
-from haloforge.judge.verifiers import check_ready, get_verifier, kind_of
+from haloforge.judge.verifiers import check_ready, get_verifier
 from haloforge.judge.verifiers.base import format_reasons
 from haloforge.judge.verifiers.custom import is_custom
 from haloforge.judge.verifiers.registry import find_refused
@@ -159,8 +158,7 @@ def _begin(config: RaftConfig, demo: DemoFolder | None, resumed: RunFolder | Non
     require_method(config, start)
     warn_of_limits(config, start)
 
-    verifier = kind_of(config.verifier.type)
-    languages = tuple(verifier.rows) if issubclass(verifier, ProgramVerifier) else ()
+    languages = list_verifier_languages(config)
     output = paths.resolve_output(config.output_dir)
     return PreparedRun(output, {}, {}, start, _find_real_run(config), languages=languages, history=history)
 

@@ -1,5 +1,6 @@
 """Judges answers to tasks that were mined from a project, with the project's own tests and environment.
 
+    kind.py              reads and writes rows, and gives the prompt's form; sending.py sends a project to a node
     verifier.py          turns an answer into a verdict, which is `violation` if the answer tampers with the tests
     placing.py           inserts the answer (blocks.py) and its helpers (helpers.py) into its function; text only
     stored.py            the project archive beside the tasks: files, environments, tests and their line coverage

@@ -1,6 +1,6 @@
 """The archive of a mined project: one ZIP file beside its tasks, named after the digest of its content.
 
-    files/…        the project, without what git ignores, and with stand-ins for its keys (tasks/project_keys.py)
+    files/…        the project, without what git ignores, and with stand-ins for its keys (keys.py)
     project.json   for each part (subproject): its environment, its tests, and their line coverage
 
 The archive refers to the environment by paths and does not contain it, so a machine without those paths cannot judge

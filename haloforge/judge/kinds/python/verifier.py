@@ -38,12 +38,7 @@ from haloforge.judge.kinds.python import plan as plans
 from haloforge.judge.kinds.python.modes import ModeFinder
 from haloforge.judge.kinds.python.plan import PYTEST
 from haloforge.judge.kinds.python.running import SuiteRunner, find_flavours
-from haloforge.judge.kinds.python.runs import (
-    IN_PROCESS,
-    SPLIT,
-    JudgingMode,
-    SuiteRun,
-)
+from haloforge.judge.kinds.python.runs import IN_PROCESS, SPLIT, JudgingMode, SuiteRun
 from haloforge.judge.sandbox import Limits
 from haloforge.judge.tasks.bad_rows import EarlyNotice
 from haloforge.judge.verifiers import rewards
@@ -60,12 +55,7 @@ class PythonTests(ReferenceVerifier):
     kind: str | None = None
 
     def __init__(
-        self,
-        max_workers: int = 8,
-        *,
-        trust: str = "auto",
-        python_packages: Sequence[str] = (),
-        **common: Any,
+        self, max_workers: int = 8, *, trust: str = "auto", python_packages: Sequence[str] = (), **common: Any
     ) -> None:
         """Create the verifier.
 

@@ -61,13 +61,7 @@ class SqlVerifier(ReferenceVerifier):
 
     name = "sql"
 
-    def __init__(
-        self,
-        max_workers: int = 8,
-        *,
-        copies: bool = True,
-        **common: Any,
-    ) -> None:
+    def __init__(self, max_workers: int = 8, *, copies: bool = True, **common: Any) -> None:
         """Create the verifier.
 
         Args:

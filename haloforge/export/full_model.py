@@ -13,7 +13,7 @@ from haloforge.export.chat_template import embed_prompt_settings
 from haloforge.export.source import ExportSource
 from haloforge.hardware.formats import BYTES_PER_WEIGHT
 from haloforge.model.metadata import count_parameters, read_config
-from haloforge.model.prompt_format import read_chat_template, record_prompt_format
+from haloforge.model.prompt_format import read_chat_template, read_prompt_format, record_prompt_format
 from haloforge.model.rendering import load_tokenizer
 from haloforge.run.reports.model_card import write_card
 from haloforge.trainer.merging import merge_adapter, write_stop_tokens
@@ -60,7 +60,8 @@ def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) 
         shutil.copytree(base, out, ignore=shutil.ignore_patterns(".*", "update_report.json"), dirs_exist_ok=True)
 
     learnt_conversations = source.has_learnt_conversations
-    record_prompt_format(out, source.config, texts_only=not learnt_conversations and not read_chat_template(out))
+    texts_only = not learnt_conversations and not read_chat_template(out)
+    record_prompt_format(out, source.config, texts_only, read_prompt_format(source.start).hidden)
     write_stop_tokens(out, source.config.model.trust_remote_code)
     embed_prompt_settings(out, source.config, learnt_conversations)
 

@@ -19,9 +19,8 @@ from haloforge.core.gaps import Gap
 from haloforge.core.records import SampleRequest, Task
 from haloforge.judge.answers.extract import remove_thoughts
 from haloforge.judge.images import read_image
-from haloforge.judge.importers import format_calls
 from haloforge.judge.kinds import get_form, get_kind
-from haloforge.judge.messages import format_server_messages
+from haloforge.judge.messages import format_calls, format_server_messages
 from haloforge.model.infill_cutting import cut_middle
 from haloforge.model.plain_format import PLAIN_STOP
 from haloforge.model.rendering import build_conversation, format_plain_prompt

@@ -177,6 +177,7 @@ async def _train_on_ray(
         require_trainer_memory(config, prepared.start.base_dir, gpu, ram, prepared.longest_row)
 
         _begin(folder, config, prepared, set_keys)
+        hidden = folder.statistics["run"].get("hidden_fields", ())
         dtype = "bfloat16" if config.hardware.bf16 else "float32"
         resources = "1 GPU" if placement.gpus else f"{placement.threads} CPUs"
         per_rank = f" for each of {ranks} ranks" if ranks > 1 else ""
@@ -188,7 +189,7 @@ async def _train_on_ray(
             log.info("continuing from %s", resumed)
 
         def on_checkpoint(arrived: Path) -> None:
-            record_prompt_format(arrived, config, prepared.has_texts_only)
+            record_prompt_format(arrived, config, prepared.has_texts_only, hidden)
             folder.on_checkpoint(arrived, config.training.save_total_limit)
             log.info("checkpoint: %s", arrived)
 
@@ -222,7 +223,7 @@ async def _train_on_ray(
                 is_hung=watch.has_stalled,
             )
 
-    record_prompt_format(folder.final_model, config, prepared.has_texts_only)
+    record_prompt_format(folder.final_model, config, prepared.has_texts_only, hidden)
     make_portable(folder.final_model, Path(start.base_dir), folder.path.name)
     if report.cut_short:
         mark_as_cut_short(folder.final_model, report.update.optimizer_steps)

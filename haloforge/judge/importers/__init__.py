@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from haloforge.judge.importers.guesses.messages import split_tool_turns as split_tool_turns
     from haloforge.judge.importers.guesses.plain import convert_types as convert_types
     from haloforge.judge.importers.guesses.plain import drop_table_nulls as drop_table_nulls
-    from haloforge.judge.importers.guesses.plain import format_calls as format_calls
+    from haloforge.judge.importers.guesses.projects import rebase_project as rebase_project
     from haloforge.judge.importers.guesses.questions import split_reference as split_reference
     from haloforge.judge.importers.guesses.sql import is_sql_row as is_sql_row
     from haloforge.judge.importers.guesses.tool_use import parse_calls as parse_calls
@@ -80,7 +80,8 @@ _NAMES_BY_MODULE = {
     "guesses.images": ("rebase_paths",),
     "guesses.line_repairs": ("straighten_quotes",),
     "guesses.messages": ("is_conversation", "parse_turns", "split_tool_turns"),
-    "guesses.plain": ("convert_types", "drop_table_nulls", "format_calls"),
+    "guesses.plain": ("convert_types", "drop_table_nulls"),
+    "guesses.projects": ("rebase_project",),
     "guesses.questions": ("split_reference",),
     "guesses.sql": ("is_sql_row",),
     "guesses.tool_use": ("parse_calls",),

@@ -11,13 +11,12 @@ from haloforge.core.records import ImageFile
 from haloforge.judge.importers.columns import Columns, check_columns, map_columns, refuse_missing_columns
 from haloforge.judge.importers.folders.layouts import has_tasks, read_folder
 from haloforge.judge.importers.guesses.images import parse_images, rebase_paths
+from haloforge.judge.importers.guesses.projects import hide_project_keys, rebase_project
 from haloforge.judge.importers.guesses.sql import rebase_database
 from haloforge.judge.importers.shapes import find_set_format, report_sets
 from haloforge.judge.importers.shapes.image_questions import gather_images
 from haloforge.judge.importers.sources.files import PlacedRow, Row
 from haloforge.judge.importers.sources.sources import find_base_folder, read_source_rows
-from haloforge.judge.kinds.project.keys import hide_project_keys
-from haloforge.judge.kinds.project.places import rebase_project
 from haloforge.judge.tasks.bad_rows import BadRows
 
 

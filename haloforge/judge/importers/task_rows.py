@@ -23,12 +23,11 @@ from haloforge.judge.importers.guesses import checks, fields, final_answers, ima
 from haloforge.judge.importers.guesses.field_names import EVALUATION_KEY, OWN_FIELDS
 from haloforge.judge.importers.guesses.line_repairs import REPAIR_FIELDS, import_repair
 from haloforge.judge.importers.guesses.plain import convert_types, drop_table_nulls, make_plain_row
+from haloforge.judge.importers.guesses.projects import hide_project_keys, import_place
 from haloforge.judge.importers.guesses.unread_tests import UnreadTests, find_own_name, refuse_blank_answer
 from haloforge.judge.importers.shapes.image_questions import name_images
 from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.kinds import list_kind_names, list_kinds
-from haloforge.judge.kinds.project import places
-from haloforge.judge.kinds.project.keys import hide_project_keys
 from haloforge.judge.profiles import PROFILES
 
 KeepUnread = bool | Literal["all"]
@@ -224,9 +223,9 @@ def _import_checks(row: Row, own: Row, plain: Row, folder: Path, record: FieldRe
     if kind_fields:
         return kind_fields | {"tests_kind": "answers"}, read_fields
 
-    if place := places.parse_place(row, folder):
+    if place := import_place(row, folder):
         read_fields += ("place",)
-        kind_fields = {"place": places.format_place(place)}
+        kind_fields = {"place": place}
         record.keep("place", "source")
     elif kind_fields := import_repair(row):
         read_fields += REPAIR_FIELDS

@@ -11,11 +11,11 @@ from pathlib import Path
 from haloforge.core.files import format_json_line, replace_file
 from haloforge.core.records import Task, Turn
 from haloforge.judge.importers.guesses.field_names import OWN_FIELDS
+from haloforge.judge.importers.guesses.projects import rebase_project
 from haloforge.judge.importers.guesses.sql import rebase_database
 from haloforge.judge.importers.guesses.stated_output import find_stated_output
 from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.kinds import get_kind
-from haloforge.judge.kinds.project import places
 from haloforge.judge.kinds.record import Layout
 from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks.rows import write_content
@@ -62,7 +62,7 @@ def write_prompts(path: str | Path, tasks: Iterable[Task]) -> None:
     """Write one row per task, atomically."""
     with replace_file(Path(path)) as file:
         for task in tasks:
-            row = places.rebase_project(format_prompt_row(task), Path(), Path(path))
+            row = rebase_project(format_prompt_row(task), Path(), Path(path))
             row = rebase_database(row, Path(), Path(path))
             if not task.has_checks:
                 row = row | {"tests_kind": "compile_only"}

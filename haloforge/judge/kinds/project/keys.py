@@ -18,10 +18,7 @@ from typing import Any
 
 from haloforge import migrations
 from haloforge.core.secrecy import find_known_forms, map_values, split_name
-from haloforge.judge.importers.sources.files import Row, parse_structure
 from haloforge.judge.kinds.project.archives import DAMAGE_ERRORS, Files, read_archive
-from haloforge.judge.kinds.project.places import parse_place
-from haloforge.migrations.mining import has_project_in_row
 
 STAND_INS_NOTE = "stand_ins"
 """The note of a stored project that lists its stand-ins."""
@@ -75,7 +72,6 @@ _NO_KEY = re.compile(
 _TEST_PATH = re.compile(r"(?:^|/)(?:tests?|testdata|fixtures|spec|__tests__)/|(?:^|/)test_|[._](?:test|spec)\.")
 _KEY_SUFFIXES = (".pem", ".key")
 _FRAGMENT = re.compile(r"[\w+/-]{6,200}(?=\.{3}|…)|(?:(?<=\.{3})|(?<=…))[\w+/-]{6,}")
-_SHOWN_FIELDS = ("prompt", "reference", "completion", "files")
 
 
 class StandIns:
@@ -126,29 +122,8 @@ def find_stand_ins(manifest: Mapping[str, Any], files: Files) -> StandIns:
     return StandIns(files, [part["environment"]["variables"] for part in manifest["parts"]])
 
 
-def hide_project_keys(row: Row, folder: Path) -> Row:
-    """Return a row with stand-ins for the keys that its project still has. Others are unchanged."""
-    place = parse_place(row, folder)
-    if place is None and not has_project_in_row(row):
-        return row
-
-    stand_ins = _read_stand_ins(place.project) if place else None
-    if stand_ins is None:  # then only the row itself tells what its keys are
-        texts = {"prompt": row.get("prompt"), "reference": row.get("reference")} | dict(row.get("files") or {})
-        stand_ins = StandIns({name: (stat.S_IFREG, str(text).encode(errors="replace")) for name, text in texts.items()})
-    if not stand_ins.by_key:
-        return row
-
-    shown = stand_ins.replace({name: row[name] for name in _SHOWN_FIELDS if name in row})
-    if isinstance(shown.get("prompt"), str):
-        shown["prompt"] = stand_ins.drop_fragments(shown["prompt"])
-    if place:
-        shown["place"] = parse_structure(row["place"]) | {"prefill": stand_ins.replace(place.prefill)}
-    return {**row, **shown}
-
-
 @lru_cache(maxsize=16)
-def _read_stand_ins(archive: str) -> StandIns | None:
+def read_stand_ins(archive: str) -> StandIns | None:
     """Return None if the archive is missing or damaged, which the verifier reports."""
     try:
         manifest, files = read_archive(Path(archive))

@@ -30,7 +30,6 @@ from haloforge.model.rendering import load_tokenizer, render_task
 from haloforge.model.vision import count_max_images
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
-from haloforge.run.folders.statistics import uses_trainers_form
 from haloforge.stats.outcomes import Outcome
 
 log = logging.getLogger("haloforge")
@@ -69,7 +68,7 @@ async def answer_tasks(source: ExportSource, form: str, written: Path, model: Pa
     stage = Stage("check", unit="answers", total=len(requests))
 
     decoder = None
-    if source.run is None or uses_trainers_form(source.run.statistics):
+    if source.run is None or source.run.statistics["run"]["trainers_form"]:
         decoder = load_trl_decoder(config, source.start.base_dir)
 
     with (

@@ -32,7 +32,7 @@ from haloforge.model.prompt_format import inherit_prompt_format, read_prompt_for
 from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.run import STATISTICS_FILE, VALIDATION_SET, RunFolder
 from haloforge.run.folders.sft import STATISTICS
-from haloforge.run.folders.statistics import Checkpoint, get_provenance, get_split
+from haloforge.run.folders.statistics import Checkpoint, get_provenance
 from haloforge.run.provenance import find_changed_scoring
 from haloforge.run.reports.status import read_status
 from haloforge.stats.interval import estimate_mean
@@ -151,7 +151,7 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int, base: str | Non
             changes = find_changed_scoring(config, get_provenance(run.statistics))
     except BadInput as e:
         raise BadInput(f"{e}. The run's tasks measure the export: name others with --prompts, or add --no-check") from e
-    split = get_split(run.statistics)
+    split = run.statistics["run"]["split"]
     if changes:
         log.warning("the export is not compared with the run's scores, because %s since the run", changes.describe())
 

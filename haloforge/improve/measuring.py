@@ -37,7 +37,7 @@ from haloforge.judge.code_digest import digest_verifier_code
 from haloforge.judge.kinds import get_kind
 from haloforge.progress.terminal import show, summarise_error
 from haloforge.run.folders.run import EVALUATION_FILES, RunFolder
-from haloforge.run.folders.statistics import Checkpoint, get_provenance, get_split
+from haloforge.run.folders.statistics import Checkpoint, get_provenance
 
 HUMANEVAL = "humaneval"
 """The general tasks that the summary reports. They play no part in choosing a model."""
@@ -152,7 +152,7 @@ def _test(job: Job, name: Measurement, model: str, checkpoint: Checkpoint, perce
 
     discard_result(job, name)
     config = RaftConfig.model_validate(run.read_config())
-    sets = get_split(run.statistics)["groups"].values()
+    sets = run.statistics["run"]["split"]["groups"].values()
     groups = {id_: str(number) for members in sets for id_, number in members.items() if id_ in tasks}
     benchmark = Benchmark(config, folder.held_out.stem, tasks, folder.locate_result(name), samples=0, groups=groups)
     has_forms = any(get_kind(task).has_forms for task in tasks.values())

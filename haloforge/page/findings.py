@@ -13,7 +13,6 @@ from haloforge.page.tasks import TaskRow, name_group
 from haloforge.run.folders.statistics import (
     Checkpoint,
     Statistics,
-    get_split,
     has_reward_function,
 )
 from haloforge.run.reports.advice import FEW_HELD_OUT
@@ -67,7 +66,9 @@ class Side(NamedTuple):
 
     def collect_outcomes(self, greedy: Mapping[TaskKey, int], floor: float) -> dict[TaskKey, Outcome]:
         """Return the outcomes of these answers, with the groups that the run has stored. Abstentions score `floor`."""
-        stored_groups = {name_group(name): members for name, members in get_split(self.statistics)["groups"].items()}
+        stored_groups = {
+            name_group(name): members for name, members in self.statistics["run"]["split"]["groups"].items()
+        }
         scores = {}
         groups = {}
         for key, sample in greedy.items():

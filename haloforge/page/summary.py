@@ -21,10 +21,8 @@ from haloforge.run.folders.statistics import (
     find_test_figures,
     get_best,
     get_checkpoint,
-    get_split,
     has_reward_function,
     is_scoring_again,
-    list_reward_changes,
 )
 from haloforge.run.reports.report import describe_references, describe_reward_changes, describe_start
 from haloforge.run.reports.tables import note_unscored
@@ -56,7 +54,7 @@ def summarise_run(statistics: Statistics, config: dict[str, Any], samples: Sampl
         "held_out": [{"name": name, "curves": curves.smooth_curves(points)} for name, points in curves_by_set.items()],
         "by_set": findings_by_set,
         "validation": curves.smooth_curve(curves.list_validation_curve(statistics)),
-        "validation_set": get_split(statistics)["validation_set"],
+        "validation_set": statistics["run"]["split"]["validation_set"],
         "training": curves.smooth_curves(curves.list_training_curves(cycles)),
         "times": curves.list_times(cycles),
         "settings": format_yaml(changed) if changed else "",
@@ -87,7 +85,7 @@ def _compare_with_start(statistics: Statistics, samples: SampleIndex, held_out_s
     if start is None:
         return Finding(TOO_EARLY, "nothing has been measured yet.")
     if is_scoring_again(statistics):
-        what = next((change["what"] for change in reversed(list_reward_changes(statistics))), "the reward")
+        what = next((change["what"] for change in reversed(statistics["run"]["reward_changes"])), "the reward")
         return Finding(TOO_EARLY, f"{what} changed, and the held-out tasks are not all measured again yet.")
     if statistics["best_cycle"] == 0:
         return Finding(NO_GAIN, f"final_model is the starting model. {_describe_validation(statistics)}".strip())
@@ -100,7 +98,7 @@ def _compare_with_start(statistics: Statistics, samples: SampleIndex, held_out_s
         return Finding(TOO_EARLY, reason.strip())
 
     # If no task is known to be from a test set, no set is selected, so all tasks count.
-    selecting_set = get_split(statistics)["validation_set"]
+    selecting_set = statistics["run"]["split"]["validation_set"]
     groups = {task.group for task in samples.tasks.rows}
     test_sets = [name for name in start["eval"] if name != selecting_set and name_group(name) in groups]
     sets = [held_out_set] if held_out_set else test_sets

@@ -23,7 +23,7 @@ from haloforge.model.checkpoint import find_model
 from haloforge.model.infill import INFILL_FORMATS
 from haloforge.model.rendering import load_tokenizer
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.statistics import Checkpoint, get_split
+from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.provenance import describe_measurement
 from haloforge.stats.outcomes import make_outcomes
 from tests.support.published_layouts import build_published_model
@@ -93,7 +93,7 @@ def write_run(folder, validation):
     config = RaftConfig(prompts=str(folder / "tasks.jsonl"))
     run.write_config({"prompts": config.prompts})
     run.statistics["best_cycle"] = 1
-    run.statistics["run"]["split"] = get_split(run.statistics) | ids | ({} if validation else {"validation": []})
+    run.statistics["run"]["split"] = run.statistics["run"]["split"] | ids | ({} if validation else {"validation": []})
     run.statistics["run"]["provenance"] = asdict(describe_measurement(config, tasks, folder, {}, {}))
     run.save()
     for checkpoint, solved in ((Checkpoint(0), 5), (Checkpoint(1), 8)):

@@ -457,17 +457,9 @@ def get_provenance(statistics: Statistics) -> Provenance:
     return Provenance.from_json(statistics["run"]["provenance"])
 
 
-def list_reward_changes(statistics: Statistics) -> list[RewardChange]:
-    return statistics["run"]["reward_changes"]
-
-
 def is_scoring_again(statistics: Statistics) -> bool:
     """Whether the reward has changed, and some held-out answers still lack its scores."""
     return "to_score_again" in statistics["run"]
-
-
-def get_split(statistics: Statistics) -> Split:
-    return statistics["run"]["split"]
 
 
 def make_split() -> Split:
@@ -477,10 +469,6 @@ def make_split() -> Split:
 
 def is_dropped(entry: CycleEntry) -> bool:
     return entry.get("references") == "dropped"
-
-
-def uses_trainers_form(statistics: Statistics) -> bool:
-    return statistics["run"]["trainers_form"]
 
 
 def count_rollbacks(updates: Iterable[UpdateEntry]) -> int:

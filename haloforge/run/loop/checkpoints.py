@@ -25,7 +25,6 @@ from haloforge.run.folders.statistics import (
     CheckpointEntry,
     count_samples,
     get_checkpoint,
-    get_split,
     has_reward_function,
 )
 from haloforge.run.loop.answering import Answering
@@ -325,7 +324,7 @@ class Checkpoints:
     @property
     def _groups(self) -> dict[str, int]:
         """The number of each validation task's group, by id."""
-        split = get_split(self.folder.statistics)
+        split = self.folder.statistics["run"]["split"]
         return split["groups"].get(split["validation_set"] or VALIDATION_SET, {})
 
     @property

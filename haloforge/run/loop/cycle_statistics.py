@@ -9,7 +9,7 @@ from haloforge.evaluation.sampling import Rollout
 from haloforge.evaluation.verified import find_good
 from haloforge.run import metrics
 from haloforge.run.eligibility import count_unfinished
-from haloforge.run.folders.statistics import CycleEntry, StageSeconds, UpdateEntry, list_reward_changes
+from haloforge.run.folders.statistics import CycleEntry, StageSeconds, UpdateEntry
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.policy import DECIDED
 from haloforge.run.loop.selection import mark_overlong
@@ -45,7 +45,7 @@ def describe_update(cycle: Cycle, update: Update, rollout: Rollout, selection: S
         "observed": measured["observed"],
         "decided": {name: getattr(update, name) for name in DECIDED},
     }
-    reward_changes = list_reward_changes(cycle.folder.statistics)
+    reward_changes = cycle.folder.statistics["run"]["reward_changes"]
     if reward_changes:
         entry["reward_changes"] = len(reward_changes)
     return entry

@@ -26,7 +26,6 @@ from haloforge.run.folders.statistics import (
     Evaluation,
     HeldOutFigures,
     find_test_figures,
-    get_split,
     get_whole_figures,
 )
 from haloforge.run.loop.answering import Answering
@@ -150,7 +149,7 @@ class Evaluator:
         same_start = self.curriculum.same_start
         if not checkpoint.cycle and same_start:
             _reuse_samples(same_start.evaluation_rows(checkpoint)[0], samples, requests)
-        elif get_split(self.folder.statistics)["validation_set"]:
+        elif self.folder.statistics["run"]["split"]["validation_set"]:
             _reuse_samples(self.folder.validation_rows(checkpoint)[0], samples, requests)
 
         verified = await self.answering.answer("evaluate", checkpoint, requests, [samples, verdicts])
@@ -167,7 +166,7 @@ class Evaluator:
 
     def _record_figures(self, checkpoint: Checkpoint, verified: Sequence[VerifiedSample]) -> None:
         entry = find_test_figures(self.folder.statistics, checkpoint)
-        groups = get_split(self.folder.statistics)["groups"]
+        groups = self.folder.statistics["run"]["split"]["groups"]
         _, start_verdicts = self.folder.evaluation_rows(Checkpoint(0))
         floor = read_floor(start_verdicts)
         entry["eval"] = {

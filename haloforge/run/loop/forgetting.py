@@ -26,7 +26,7 @@ from haloforge.run.folders.run import (
     RolloutFiles,
     RunFolder,
 )
-from haloforge.run.folders.statistics import Checkpoint, GeneralSkill, find_checkpoint_entry, get_split
+from haloforge.run.folders.statistics import Checkpoint, GeneralSkill, find_checkpoint_entry
 from haloforge.run.loop.answering import Answering, StageName
 from haloforge.run.loop.held_out import TIME_SHARE, HeldOut
 from haloforge.run.metrics import collect_outcomes
@@ -184,7 +184,7 @@ class Forgetting:
         before = [judged for judged in RolloutRows(*start_files).select() if judged.sample.prompt_id in tasks]
         after = await self._answer_own("validate", VALIDATION_FILES, checkpoint, tasks, percent)
 
-        split = get_split(self.folder.statistics)
+        split = self.folder.statistics["run"]["split"]
         groups = split["groups"].get(split["validation_set"] or VALIDATION_SET, {})
         floor = read_floor(start_files[1])
         sides = (collect_outcomes(settle_abstentions(side, tasks, floor), tasks, groups) for side in (before, after))

@@ -13,7 +13,7 @@ from haloforge.config.deadline import TimeIsUp
 from haloforge.core.records import Task
 from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET, RunFolder
-from haloforge.run.folders.statistics import Checkpoint, get_split
+from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.loop.answering import Answering, StageName
 from haloforge.run.loop.training_tasks import shuffle_ids
 
@@ -43,7 +43,7 @@ class HeldOut:
     @property
     def test_tasks(self) -> dict[str, Task]:
         """The tasks of all sets but the one that selects the checkpoint."""
-        selecting_set = get_split(self._folder.statistics)["validation_set"]
+        selecting_set = self._folder.statistics["run"]["split"]["validation_set"]
         return {id_: task for name, tasks in self.sets.items() if name != selecting_set for id_, task in tasks.items()}
 
     async def fit_to_deadline(self, leader: RunFolder) -> None:
@@ -106,7 +106,7 @@ class HeldOut:
     def _choose_counts(self, affordable_answers: int, answered: int) -> dict[str, int]:
         """Return the number of tasks for each set that must be cut. What the user has named or sized stays whole."""
         settings = self._config.evaluation
-        split = get_split(self._folder.statistics)
+        split = self._folder.statistics["run"]["split"]
 
         # The set that was timed keeps all of its answers.
         validation_count = max(MIN_TASKS, affordable_answers, answered)
@@ -126,7 +126,7 @@ class HeldOut:
         return 1 + (self._config.evaluation.samples or 0)
 
     def _announce_test_costs(self, counts: Mapping[str, int], answer_s: float, limit_s: float) -> None:
-        selecting_set = get_split(self._folder.statistics)["validation_set"]
+        selecting_set = self._folder.statistics["run"]["split"]["validation_set"]
         for name, tasks in self.sets.items():
             if name not in counts and name != selecting_set:
                 seconds = 2 * len(tasks) * self._answers_per_test_task * answer_s

@@ -32,7 +32,6 @@ from haloforge.run.folders.statistics import (
     get_checkpoint,
     get_provenance,
     get_whole_figures,
-    list_reward_changes,
 )
 from haloforge.run.loop.resuming import count_trained_cycles
 from haloforge.run.loop.training_tasks import parse_prompt_id
@@ -80,7 +79,7 @@ def _set_aside_outdated(folder: RunFolder, changes: Changes) -> None:
         run["to_score_again"] = []  # the loop itself tests the starting model and the selected one
 
     open_cycle = count_trained_cycles(folder) + 1
-    earlier_changes = list_reward_changes(folder.statistics)
+    earlier_changes = folder.statistics["run"]["reward_changes"]
     into = folder.path / EARLIER_REWARDS_FOLDER / str(len(earlier_changes) + 1)
     into.mkdir(parents=True, exist_ok=True)
 

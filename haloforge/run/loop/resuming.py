@@ -12,7 +12,6 @@ from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.model.checkpoint import is_whole
 from haloforge.model.metadata import read_json_object
 from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RolloutFiles, RunFolder
-from haloforge.run.folders.statistics import list_reward_changes
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE
 from haloforge.run.loop.training_tasks import parse_prompt_id
 from haloforge.trainer.model_trainer import AVERAGE_FOLDER, OPTIMIZER_FILE
@@ -68,7 +67,7 @@ def remember_verdicts(
                 cache.remember(Answer(row["completion"], task), parse_verdict_row(row))
 
     # Training verdicts stay as they were when the reward changes.
-    first_trusted_cycle = max((change["cycle"] + 1 for change in list_reward_changes(folder.statistics)), default=0)
+    first_trusted_cycle = max((change["cycle"] + 1 for change in folder.statistics["run"]["reward_changes"]), default=0)
     open_cycle = count_trained_cycles(folder) + 1
     for cycle in range(open_cycle + 1):
         if cycle >= first_trusted_cycle:

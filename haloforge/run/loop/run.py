@@ -23,7 +23,7 @@ from haloforge.judge.verdicts.cache import VerdictCache
 from haloforge.progress.stages import ProgressListener, Stage
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import VALIDATION_SET, RunFolder
-from haloforge.run.folders.statistics import REWARD, uses_trainers_form
+from haloforge.run.folders.statistics import REWARD
 from haloforge.run.folders.task_excerpts import write_excerpts
 from haloforge.run.loop import resuming
 from haloforge.run.loop.answering import Answering
@@ -113,7 +113,7 @@ class RaftRun:
         in_flight = self.config.in_flight * max(1, len(self.engines))
         max_faults = self.config.verifiers.max_infra_errors
         decoder = None
-        if uses_trainers_form(self.folder.statistics):
+        if self.folder.statistics["run"]["trainers_form"]:
             decoder = load_trl_decoder(self.config, self.folder.statistics["run"]["base"])
         grader = Grader(self.verifier, self.cache, max_faults, decoder)
         return RolloutRunner(self.episodes or self.generator, grader, in_flight, has_episodes=bool(self.episodes))

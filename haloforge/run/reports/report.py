@@ -15,8 +15,6 @@ from haloforge.run.folders.statistics import (
     get_whole_figures,
     has_reward_function,
     is_dropped,
-    list_reward_changes,
-    uses_trainers_form,
 )
 from haloforge.run.reports import skip_reasons
 from haloforge.run.reports.tables import (
@@ -107,7 +105,7 @@ def describe_reward_changes(statistics: Statistics) -> list[str]:
     return [
         f"{change['what']} changed before update {change['update']} of cycle {change['cycle']}: earlier training "
         "figures are not comparable with later ones, and all held-out figures were measured after that"
-        for change in list_reward_changes(statistics)
+        for change in statistics["run"]["reward_changes"]
     ]
 
 
@@ -119,7 +117,7 @@ def name_unlike_measurement(first: Statistics, second: Statistics) -> str:
     if "judge" in parts:
         return "different versions of haloforge's judge"
     has_own_reward = "code" in ours.reward or "code" in theirs.reward
-    if has_own_reward and ("reward" in parts or uses_trainers_form(first) != uses_trainers_form(second)):
+    if has_own_reward and ("reward" in parts or first["run"]["trainers_form"] != second["run"]["trainers_form"]):
         return "different rewards"
     return "different tools" if "tools" in parts else ""
 

@@ -15,7 +15,6 @@ from haloforge.run.folders.statistics import (
     Statistics,
     get_best,
     get_checkpoint,
-    get_split,
     has_reward_function,
 )
 from haloforge.run.reports.wording import COMPILE, SOLVED, choose_wording
@@ -145,7 +144,7 @@ def _collect_seconds(cycles: Sequence[CycleEntry]) -> Columns:
 
 def _collect_held_out(statistics: Statistics) -> Iterator[Columns]:
     """Yield the columns of the validation prompts, and of each held-out set."""
-    is_separate_set = not get_split(statistics)["validation_set"]
+    is_separate_set = not statistics["run"]["split"]["validation_set"]
     if is_separate_set and any("validation" in entry for entry in statistics["cycles"]):
         yield {"validation": [format_share(entry.get("validation")) for entry in statistics["cycles"]]}
 

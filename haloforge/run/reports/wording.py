@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from haloforge.run.folders.statistics import Statistics, get_split
+from haloforge.run.folders.statistics import Statistics
 
 
 class Wording(NamedTuple):
@@ -44,6 +44,6 @@ def word_tests(statistics: Statistics, set_name: str | None = None) -> Wording:
 
 def word_validation(statistics: Statistics) -> Wording:
     """Validation records no criterion, but its tasks are a named set, or else drawn from the training tasks."""
-    named_set = get_split(statistics)["validation_set"]
+    named_set = statistics["run"]["split"]["validation_set"]
     has_trained = any("criterion" in entry for entry in statistics["cycles"])
     return word_training(statistics) if has_trained and not named_set else word_tests(statistics, named_set)

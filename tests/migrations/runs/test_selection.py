@@ -7,7 +7,6 @@ import json
 import pytest
 
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
-from haloforge.run.folders.statistics import get_split
 from tests.support.fake_runs import make_run, play, read_ending
 from tests.support.fakes import FakeGenerator, prompt, write_adapter
 
@@ -41,7 +40,7 @@ def test_without_validation_tasks_the_first_held_out_set_goes_on_selecting(tmp_p
         (tmp_path / "task_excerpts.jsonl").unlink()
 
     stored = (tmp_path / STATISTICS_FILE).read_bytes()
-    split = get_split(RunFolder.read(tmp_path).statistics)
+    split = RunFolder.read(tmp_path).statistics["run"]["split"]
     assert (split["validation_set"], sorted(split["test"])) == ("heldout", sorted(DEV))
     assert "These tasks selected the checkpoint" in read_ending(tmp_path).splitlines()[0]
     assert (tmp_path / STATISTICS_FILE).read_bytes() == stored, "reading changes nothing"
@@ -59,7 +58,7 @@ def test_a_run_with_references_keeps_its_validation_tasks(tmp_path, is_named, ow
     play(make(tmp_path, 1))
     stored = {"validation": ["a", "b"], "validation_is_held_out": is_named}
     store_as_released(tmp_path, lambda statistics: statistics["run"].update(stored))
-    split = get_split(RunFolder.read(tmp_path).statistics)
+    split = RunFolder.read(tmp_path).statistics["run"]["split"]
     assert (split["validation"], split["validation_set"]) == (own, named)
 
 

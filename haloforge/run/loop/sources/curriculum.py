@@ -21,7 +21,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import NO_CODE
 from haloforge.judge.answers.turns import shows_thought
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.statistics import Checkpoint, count_samples, get_split
+from haloforge.run.folders.statistics import Checkpoint, count_samples
 from haloforge.run.loop.checkpoints import Checkpoints
 from haloforge.run.loop.policy import SamplingPolicy
 from haloforge.run.loop.resuming import count_complete_cycles
@@ -205,7 +205,10 @@ class Curriculum:
             return "the last cycle is always RAFT, so it needs --cycles 2 or more"
         if not checkpoints.tasks:
             return "there are no validation tasks to tell whether it helps"
-        if len(references.texts) < self._config.raft.min_references and not get_split(statistics)["validation_set"]:
+        if (
+            len(references.texts) < self._config.raft.min_references
+            and not statistics["run"]["split"]["validation_set"]
+        ):
             return f"{len(references.texts)} of them are too few"
 
         # References without reasoning would train a thinking model to stop thinking.

@@ -38,6 +38,12 @@ def test_the_report_says_which_field_became_what(tmp_path):
     ]
 
 
+def test_without_a_report_the_unread_fields_are_logged(tmp_path, caplog):
+    caplog.set_level("INFO")
+    read_prompts(write(tmp_path / "t.jsonl", {"prompt": "Double.", "tests": CASES, "author": "Ada"}))
+    assert "t.jsonl: author" in caplog.text
+
+
 def test_a_field_that_a_sets_reader_replaces_or_drops_is_unread(tmp_path):
     row = {"text": "Add.", "code": "def f(): pass", "test_list": ["assert f()"], "challenge_test_list": ["assert 0"]}
     assert describe(tmp_path, row) == [

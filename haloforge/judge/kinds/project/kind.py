@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -12,7 +12,6 @@ from haloforge.core.errors import HaloforgeError
 from haloforge.core.gaps import GAP_KIND
 from haloforge.core.records import Form, Place, Task
 from haloforge.judge.answers.lexing import shift_code
-from haloforge.judge.kinds.project.places import format_place
 from haloforge.judge.kinds.record import Kind, Node, Row
 from haloforge.judge.tasks.strict import take, take_list, take_record
 
@@ -44,7 +43,8 @@ class ProjectKind(Kind):
         return {"place": take_record(Place, place | converted, "place")}
 
     def write(self, task: Task) -> Row:
-        return {"place": format_place(_get_place(task))}
+        place = _get_place(task)
+        return {"place": asdict(place) | {"body": list(place.body), "lines": list(place.lines)}}
 
     def flatten(self, task: Task, by_digest: bool) -> Row:
         row = self.write(task)

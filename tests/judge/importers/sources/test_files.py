@@ -210,20 +210,6 @@ def test_the_header_of_an_appended_table_is_no_row(tmp_path):
     assert [row["answer"] for _, row in read_rows(path, "prompts")] == ["2", "4"]
 
 
-@pytest.mark.parametrize(
-    ("more", "read", "other"),
-    [
-        ({"system": "Be brief."}, "prompt", "system"),
-        ({"reference": "a = 1", "canonical_solution": "a = 2"}, "reference", "canonical_solution"),
-    ],
-)
-def test_a_field_that_another_overrides_is_named_once(tmp_path, caplog, more, read, other):
-    rows = ({"prompt": prompt, "tests": "assert a > 0"} | more for prompt in "ab")
-    (path := tmp_path / "a.jsonl").write_text("\n".join(map(json.dumps, rows)))
-    read_prompts(path)
-    assert caplog.text.count(f"{read!r} is read, and {other!r} is not") == 1
-
-
 @pytest.mark.parametrize(("pack", "encoding"), [(bytes, "utf-8"), (gzip.compress, "utf-8"), (bytes, "utf-16")])
 def test_a_line_may_be_longer_than_what_is_read_at_once_but_not_than_the_limit(tmp_path, monkeypatch, pack, encoding):
     rows = [{"text": "ü😀" + "x" * size} for size in (1, 4, 5, 70, 2)]

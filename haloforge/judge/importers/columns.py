@@ -53,10 +53,14 @@ def check_columns(columns: Columns) -> None:
 
 
 def refuse_missing_columns(columns: Columns, present: Collection[str], path: str | Path) -> None:
-    """Raise BadInput if a file has neither a mapped column nor its field. Other files of a job may need no mapping."""
-    for field, column in columns.items():
-        own_names = (field, f"{field}s")  # tasks are written with `answers` and `images`
-        if column and not any(name in present for name in (column, *own_names)):
+    """Raise BadInput if a mapped column is missing, unless the file needs no mapping, as a job's other files may."""
+    mapped = {field: column for field, column in columns.items() if column}
+    has_own_names = any(name in present for field in mapped for name in (field, f"{field}s"))  # such as `answers`
+    if has_own_names and not any(column in present for column in mapped.values()):
+        return
+
+    for field, column in mapped.items():
+        if column not in present and field not in present:
             raise BadInput(
                 f"columns has {field}={column}, but no row of {path} has {quote_text(column)}; "
                 f"they have {', '.join(map(quote_text, present))}"

@@ -109,6 +109,12 @@ def test_a_mapping_that_cannot_apply_is_refused(tmp_path, columns, said):
         read_prompts(write(tmp_path / "t.jsonl", {"prompt": "1 + 1?", "answer": "2"}), columns=columns)
 
 
+def test_a_file_that_needs_no_mapping_is_read_beside_one_that_does(tmp_path):
+    own = write(tmp_path / "own.jsonl", {"prompt": "Double.", "tests": CASES})
+    foreign = write(tmp_path / "foreign.jsonl", {"input": "1 + 1?", "target": "2"})
+    assert [task.tests_kind for task in read_prompts([own, foreign], columns=MAPPING)] == ["stdio", "answers"]
+
+
 def test_each_of_several_files_has_its_own_folder(tmp_path):
     row = {"prompt": "Which?", "database": "d.sql", "reference": "SELECT 1"}
     files = [write(tmp_path / name / "t.jsonl", row) for name in ("north", "south")]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -21,14 +21,16 @@ from haloforge.data.grouping import take_with_groups
 from haloforge.data.questions import ShownDatabase, read_questions
 from haloforge.evaluation.verifier_settings import build_verifier_arguments, list_verifier_languages
 from haloforge.jobs.preparation.run_store import list_named_files
-from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows
+from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows, read_tasks, read_tasks_for
 from haloforge.judge.importers import is_hub_name, name_source
 from haloforge.judge.provenance import digest_values
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.prompts import KeepUnread, finish_prompt, name_function, read_prompts
+from haloforge.judge.tasks.prompts import finish_prompt, name_function
 from haloforge.judge.tasks.rows import read_row, write_row
 from haloforge.judge.verifiers.registry import choose_unread
 from haloforge.run.folders.task_store import Row, digest_source, read_store, write_store
+
+EXAMPLES = "few-shot examples"
 
 
 @dataclass(frozen=True)
@@ -92,16 +94,19 @@ class TaskReader:
         config = self.config
         if config.generation.tell_language is False:
             hidden = (*hidden, "language")
-        bad = make_bad_rows(config)
-        read = partial(self._read_rows, hidden=hidden, untested=config.verifier.untested, keep_unread=self._unread)
 
-        all_tasks = read(list_sources(config.prompts), "prompts", bad=bad, limit=self.limit)
-        others = read([self.group_with], "prompts", bad=make_bad_rows(config)) if self.group_with else []
+        bad = make_bad_rows(config)
+        all_tasks = self._read(list_sources(config.prompts), hidden, bad, self.limit)
+        others = self._read([self.group_with], hidden, make_bad_rows(config)) if self.group_with else []
         tasks, groups = take_with_groups(all_tasks, self.limit, others)
 
-        examples = []
-        if self.few_shot and with_examples:
-            examples = self._read_rows([self.few_shot], "few-shot examples", hidden, untested=True)
+        examples: Iterable[Task] = []
+        if self.few_shot and with_examples and self.database:
+            examples = self._read([self.few_shot], hidden)
+        elif self.few_shot and with_examples:
+            examples = read_tasks(
+                self.few_shot, EXAMPLES, untested=True, hidden=hidden, columns=config.columns
+            ).values()
 
         languages = list_verifier_languages(config)
 
@@ -116,32 +121,22 @@ class TaskReader:
             "found": [{"groups": groups, "left_out": bad.reasons}],
         }
 
-    def _read_rows(
-        self,
-        names: Sequence[str],
-        what: str,
-        hidden: Collection[str],
-        untested: bool,
-        keep_unread: KeepUnread = False,
-        bad: BadRows | None = None,
-        limit: int | None = None,
-    ) -> list[Task]:
-        files = [find_task_file(name, what, limit=limit) for name in names]
-        columns = self.config.columns
-        if self.database:
-            questions = (read_questions(file, self.database, self.config.allow_weak, columns) for file in files)
-            return list(chain.from_iterable(questions))
-        return read_prompts(files, "allow" if untested else "refuse", keep_unread, bad, columns=columns, hidden=hidden)
+    def _read(
+        self, names: list[str], hidden: Collection[str], bad: BadRows | None = None, limit: int | None = None
+    ) -> Iterable[Task]:
+        config = self.config
+        if not self.database:
+            return read_tasks_for(config, names, bad=bad, limit=limit, hidden=hidden).values()
+
+        files = [find_task_file(name, "questions") for name in names]
+        questions = (read_questions(file, self.database, config.allow_weak, config.columns) for file in files)
+        return chain.from_iterable(questions)
 
     def _find_few_shot_run(self) -> Path | None:
         with suppress(BadInput):  # stored examples serve if their file is gone
-            path = find_task_file(self.few_shot, "few-shot examples") if self.few_shot else None
+            path = find_task_file(self.few_shot, EXAMPLES) if self.few_shot else None
             return path if path and has_run_statistics(path) else None
         return None
-
-    @property
-    def _unread(self) -> KeepUnread:
-        return choose_unread(self.config.verifier.type, build_verifier_arguments(self.config))
 
     def _describe_reading(self, names: Sequence[str]) -> dict[str, Any]:
         """Return all that decides what the import makes of the sources."""
@@ -151,7 +146,7 @@ class TaskReader:
             "limit": self.limit,
             "database": self.database and repr(self.database),
             "columns": config.columns,
-            "keep_unread": self._unread,
+            "keep_unread": choose_unread(config.verifier.type, build_verifier_arguments(config)),
             "tell_language": config.generation.tell_language,
             "languages": list(list_verifier_languages(config)),
             "system_prompt": digest_values(config.generation.system_prompt),

@@ -6,7 +6,7 @@ import asyncio
 import importlib.util
 import logging
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, chdir, nullcontext
+from contextlib import asynccontextmanager, chdir, closing, nullcontext
 from pathlib import Path
 
 from haloforge.core.errors import MissingTool
@@ -92,7 +92,8 @@ async def _open_generator(
     """Yield the format's generator, and how many requests it takes at once."""
     config = source.config
     if form == "onnx":
-        yield OnnxGenerator(written, config), OnnxGenerator.at_once
+        with closing(OnnxGenerator(written, config)) as onnx:
+            yield onnx, onnx.at_once
         return
 
     tasks = list(source.tasks.values())
@@ -102,8 +103,8 @@ async def _open_generator(
         longest_prompt = max(
             len(render_task(tokenizer, task, generation.system_prompt, get_form(task))) for task in tasks
         )
-        generator = LlamaCppGenerator(written, model, config, longest_prompt + generation.max_new_tokens)
-        yield generator, generator.at_once
+        with closing(LlamaCppGenerator(written, model, config, longest_prompt + generation.max_new_tokens)) as llama:
+            yield llama, llama.at_once
         return
 
     from haloforge.engine.local import make_local_engine

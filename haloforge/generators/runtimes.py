@@ -52,6 +52,9 @@ class RuntimeGenerator(ABC):
     def _complete(self, request: SampleRequest, prompt: list[int], limit: int, stop: Sequence[str]) -> Completion:
         """Write up to `limit` tokens after the prompt and the request's `begun` tokens."""
 
+    def close(self) -> None:
+        self._threads.shutdown(cancel_futures=True)
+
     async def sample(self, request: SampleRequest) -> Sample:
         generation = self._config.generation
         tokenizer = self._tokenizer
@@ -63,8 +66,9 @@ class RuntimeGenerator(ABC):
 
         loop = asyncio.get_running_loop()
         text, ids, is_cut_off = await loop.run_in_executor(self._threads, self._complete, request, prompt, limit, stop)
-        if get_kind(request.task).is_scored:  # a reward may read the thought, whose marks a runtime's text can lack
-            text = rendering.decode_answer(tokenizer, ids)
+        # A runtime's text lacks special tokens, which may mark a thought. A reward gets the same text as in training.
+        if ids and (get_kind(request.task).is_scored or rendering.has_thought_tokens(tokenizer)):
+            text = rendering.decode_answer(tokenizer, ids, continues=bool(form.prefill))
 
         if form.gap:
             text = cut_middle(text, form.gap).format_answer(form.gap)
@@ -129,6 +133,10 @@ class LlamaCppGenerator(RuntimeGenerator):
         completion = {"prompt": [*prompt, *request.begun], "stop": [*stop], "return_tokens": True, "verbose": True}
         reply = self._check(self._server.handle_completions(completion | fields))["__verbose"]
         return Completion(reply["content"] + reply["stopping_word"], reply["tokens"], reply["stop_type"] == "limit")
+
+    def close(self) -> None:
+        super().close()
+        del self._server  # frees the weights before the next file is loaded
 
     def _is_plain_chat(self, request: SampleRequest) -> bool:
         """The chat route takes tool calls out of the answer's text, and the thought, which a reward may read."""

@@ -92,8 +92,8 @@ class TaskReader:
 
     def _import(self, hidden: Collection[str], with_examples: bool) -> dict[str, list[Row]]:
         config = self.config
-        if config.generation.tell_language is False:
-            hidden = (*hidden, "language")
+        if config.generation.tell_language != "auto":
+            hidden = {*hidden} - {"language"} if config.generation.tell_language else {*hidden, "language"}
 
         bad = make_bad_rows(config)
         all_tasks = self._read(list_sources(config.prompts), hidden, bad, self.limit)

@@ -29,6 +29,7 @@ from haloforge.jobs.onward import list_set_keys, suggest_going_on, warn_of_newer
 from haloforge.jobs.preparation.ancestors import name_trained_start
 from haloforge.jobs.preparation.memory import require_sft_memory
 from haloforge.jobs.preparation.sft import PreparedSft, prepare_sft
+from haloforge.jobs.preparation.sft_rows import dump_rows
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
 from haloforge.model.prompt_format import record_prompt_format
@@ -246,10 +247,9 @@ def _begin(folder: SftFolder, config: SftConfig, prepared: PreparedSft, set_keys
 
     has_history = "identity" in folder.statistics["run"] and (folder.path / HISTORY_FILE).exists()
     history = None if has_history else prepared.extend_history()
+    rows = dump_rows(prepared.rows) if prepared.imported_from else None
     settings = config.model_dump(mode="json")
-    folder.begin(
-        Beginning(run, settings, collect_versions(), history, prepared.data.format_lines(), prepared.data.source)
-    )
+    folder.begin(Beginning(run, settings, collect_versions(), history, prepared.imported_from, rows))
 
 
 def place_training(cluster: Cluster, config: SftConfig) -> TrainingPlacement:

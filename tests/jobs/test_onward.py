@@ -29,6 +29,7 @@ from haloforge.jobs.raft_setup import _record_identity
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.output import PYTHON_SOURCE, resolve_config
 from haloforge.run.folders.task_excerpts import write_excerpts
+from haloforge.run.folders.task_store import STORE_FILE
 from haloforge.run.reports.model_card import make_portable
 from tests.support.cli import app
 from tests.support.tiny_models import build_model
@@ -276,7 +277,7 @@ def forget_history(*outputs):
 
         # Such an SFT also has the digest of its time.
         if (file := Path(output, "sft_statistics.json")).exists():
-            rows = map(json.loads, Path(output, "sft_rows.jsonl").read_text().splitlines())
+            _, *rows = map(json.loads, Path(output, STORE_FILE).read_text().splitlines())
             pairs = repr([(row["prompt"], row["completion"]) for row in rows])
             statistics = json.loads(file.read_text())
             statistics["run"]["identity"]["data_digest"] = hashlib.sha256(pairs.encode()).hexdigest()[:16]

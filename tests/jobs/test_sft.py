@@ -247,7 +247,7 @@ def test_a_training_leaves_what_is_promised(place, trainer, capsys):
     assert {path.name for path in out.iterdir()} == {
         *("final_model", "checkpoint-2", "checkpoint-4", "checkpoint-6", "metrics.jsonl", "logs", ".lock"),
         *("resolved_config.yaml", "versions.json", "sft_statistics.json", "sft.log", "task_history.json"),
-        "sft_rows.jsonl",
+        "stored_tasks.jsonl",
     }
     rows = metrics(out)
     assert all(set(row) == {"step", "epoch", "train_loss", "eval_loss", "learning_rate"} for row in rows)
@@ -394,7 +394,7 @@ def test_a_training_resumes_with_its_stored_rows_whatever_the_importers_make_of_
     trainer.break_after = 2
     assert sft(*GOOD) == 3
     first = trainer.calls[-1].job
-    monkeypatch.setattr("haloforge.jobs.preparation.sft_rows.read_sft_rows", lambda *_: [SftRow("other", "rows")])
+    monkeypatch.setattr("haloforge.jobs.preparation.sft_rows.read_sft_rows", lambda *_, **__: [SftRow("other", "rows")])
 
     trainer.break_after = 4
     assert sft(*GOOD) == 3
@@ -407,16 +407,14 @@ def test_a_training_resumes_with_its_stored_rows_whatever_the_importers_make_of_
     assert [(call.job.rows, call.job.eval_rows) for call in trainer.calls] == [(first.rows, first.eval_rows)] * 3
 
 
-@pytest.mark.parametrize("changed", ["data.jsonl", "out/sft_rows.jsonl"])
-def test_the_same_rows_are_imported_again_if_either_file_has_other_bytes(place, trainer, changed):
+def test_a_file_with_other_bytes_and_the_same_rows_is_the_same_data(place, trainer):
     trainer.break_after = 2
     assert sft(*GOOD) == 3
-    stored = (place / "out/sft_rows.jsonl").read_text()
-    (place / changed).write_text((place / changed).read_text().replace(": ", ":"))
+    (place / "data.jsonl").write_text((place / "data.jsonl").read_text().replace(": ", ":"))
 
     trainer.break_after = None
     assert sft(*GOOD) == 0
-    assert (place / "out/sft_rows.jsonl").read_text() == stored
+    assert trainer.calls[-1].resume.name == "checkpoint-2"
 
 
 def test_a_training_of_an_earlier_release_resumes_and_from_then_on_knows_its_weights(place, trainer, capsys):

@@ -17,6 +17,7 @@ from haloforge.core.records import Form
 from haloforge.data.history import TaskHistory
 from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.jobs.preparation.sft_rows import dump_rows, identify_rows, import_rows, parse_rows
+from haloforge.judge.importers.field_use import FieldReport
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.output import resolve_config
@@ -36,7 +37,8 @@ def load(path):
 
 
 def import_again(config, run):
-    return identify_rows(import_rows(config, run), config, run)
+    rows, _ = import_rows(config, run["hidden_fields"], FieldReport())
+    return identify_rows(dump_rows(rows), run)
 
 
 @pytest.mark.parametrize(("release", "form"), [("0.1", "quoted"), ("0.6", "auto")])
@@ -47,7 +49,7 @@ def test_a_folder_is_the_same_training_with_todays_names_and_reading_writes_noth
     config = resolve_config(SftConfig, None, {"output_dir": "sft"}).config
     folder = load(output)
     run = folder.statistics["run"]
-    digests = {"start_digest": run["identity"]["start_digest"], "data_digest": import_again(config, run).identity}
+    digests = {"start_digest": run["identity"]["start_digest"], "data_digest": import_again(config, run).digest}
 
     folder.require_same_identity(schema.select_sft_identity(config) | digests)
     assert (config.training.batch_size, config.hardware.bf16, config.generation.project_form) == (4, False, form)
@@ -102,7 +104,7 @@ def test_conversations_with_tools_are_known_by_their_old_digests(tmp_path, old, 
 
     imported = import_again(SftConfig(data={"train_file": "sft.jsonl"}), run)
 
-    assert (imported.identity == run["identity"]["data_digest"]) == are_same
+    assert (imported.digest == run["identity"]["data_digest"]) == are_same
     assert any(row.tool_use.schemas for row in imported.rows)
 
 
@@ -112,16 +114,18 @@ def test_a_training_that_showed_no_functions_goes_on_without_them(tmp_path):
 
     imported = import_again(SftConfig(data={"train_file": "sft.jsonl"}), run)
 
-    assert imported.identity == run["identity"]["data_digest"]
+    assert imported.digest == run["identity"]["data_digest"]
     assert not any(row.tool_use.schemas for row in imported.rows)
 
 
 def test_stored_rows_come_back_unchanged(tmp_path):
     copy_sample("sft/conversations", tmp_path)
-    rows = import_rows(SftConfig(data={"train_file": "sft.jsonl"}), {})
+    rows, _ = import_rows(SftConfig(data={"train_file": "sft.jsonl"}), (), FieldReport())
     rows.append(SftRow("half a \ud83d", "  x\n", form=Form(stop=("\n",), gap=Gap("a", "b", "  "), infills=True)))
 
-    assert parse_rows(json.loads(json.dumps(dump_rows(rows)))) == rows
+    stored = json.loads(json.dumps(dump_rows(rows)))
+    assert parse_rows(stored) == rows
+    assert identify_rows(stored, {}).digest == identify_rows(dump_rows(rows), {}).digest
 
 
 def test_the_recovered_history_is_the_one_that_the_release_would_have_written(tmp_path):

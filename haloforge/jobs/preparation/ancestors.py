@@ -11,6 +11,7 @@ from haloforge.core.records import Task
 from haloforge.data.history import HISTORY_FILE, TaskHistory
 from haloforge.jobs.preparation.sft_rows import dump_rows, import_rows
 from haloforge.jobs.preparation.tasks import read_tasks
+from haloforge.judge.importers import FieldReport
 from haloforge.migrations.history import Importers, recover_history
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders import layouts
@@ -59,10 +60,11 @@ def _add_model(history: TaskHistory, model: Path, visited: set[Path]) -> None:
 
 
 def _import_tasks(name: str, run: dict[str, Any]) -> Mapping[str, Task]:
-    return read_tasks(name, untested=True, keep_unread=True)
+    return read_tasks(name, untested=True, keep_unread=True, hidden=run["hidden_fields"])
 
 
 def _import_sft_rows(settings: dict[str, Any], run: dict[str, Any]) -> list[dict[str, Any]]:
     blocks = {key: settings[key] for key in ("data", "generation") if key in settings}
     config = SftConfig.model_validate(blocks | {"train_on_evaluation_data": True})
-    return dump_rows(row.convert(config.generation.project_form) for row in import_rows(config, run))
+    rows, _ = import_rows(config, run.get("hidden_fields", ()), FieldReport())
+    return dump_rows(row.convert(config.generation.project_form) for row in rows)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
@@ -21,9 +21,10 @@ from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.replay import mix_in_replay
 from haloforge.jobs.preparation.sft_rows import (
     JobRows,
+    digest_sources,
+    dump_rows,
     identify_rows,
     import_rows,
-    read_stored_rows,
     use_validation_splits,
 )
 from haloforge.jobs.preparation.sft_split import RowSplit, draw_named_split, draw_plain_split, draw_row_split
@@ -36,6 +37,7 @@ from haloforge.model.project_form import decide_form
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.model.rendering import load_tokenizer, render_example, warn_of_unshown_schemas, warn_of_unused_variables
 from haloforge.run.folders.sft import SftFolder
+from haloforge.run.folders.task_store import Source
 from haloforge.run.reports.tracking import require_trackers
 from haloforge.trainer.plan import plan_steps
 from haloforge.trainer.settings import build_sft_update
@@ -65,6 +67,8 @@ class PreparedSft:
     """The tokens of the longest row that is trained on, for the memory estimate."""
     fields: FieldReport = field(default_factory=FieldReport)
     """What became of the fields of the rows. It is empty if they were stored."""
+    imported_from: Mapping[str, Source] = field(default_factory=dict)
+    """The sources, if the rows were imported from them and must still be stored."""
 
     @property
     def rows(self) -> Sequence[SftRow]:
@@ -90,7 +94,7 @@ class PreparedSft:
 
     def identity(self, config: SftConfig) -> dict[str, Any]:
         """What must stay the same if this training is resumed."""
-        digests = {"start_digest": self.start.digest, "data_digest": self.data.identity}
+        digests = {"start_digest": self.start.digest, "data_digest": self.data.digest}
         return schema.select_sft_identity(config) | digests
 
 
@@ -118,7 +122,9 @@ def prepare_sft(config: SftConfig, folder: SftFolder | None = None) -> PreparedS
 
     fields = FieldReport()
     hidden = run.get("hidden_fields", ())
-    data = read_stored_rows(config, folder) if folder else None
+    sources = digest_sources(config)
+    stored_rows = folder.read_rows(sources) if folder and is_resumed else None
+    data = identify_rows(stored_rows, run) if stored_rows else None
     rows, validation_rows = (data.rows, []) if data else import_rows(config, hidden, fields)
 
     start = find_sft_start(config.model.name or DEFAULT_MODEL, config.model.base)
@@ -131,7 +137,7 @@ def prepare_sft(config: SftConfig, folder: SftFolder | None = None) -> PreparedS
     config = decide_form(config, start, any(row.form.prefill for row in rows))
     if data is None:
         rows = [*mix_in_replay(rows, config, hidden), *validation_rows]
-        data = identify_rows([row.convert(config.generation.project_form) for row in rows], config, run)
+        data = identify_rows(dump_rows(row.convert(config.generation.project_form) for row in rows), run)
     rows = data.rows
 
     tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
@@ -145,9 +151,10 @@ def prepare_sft(config: SftConfig, folder: SftFolder | None = None) -> PreparedS
         split = draw_row_split(config, rows, history)
     else:
         split = run.get("split") or draw_plain_split(config, rows)
-    prepared = PreparedSft(
-        config, start.with_permanent_folders(), data, split, first_prompt, history, longest_row, fields
-    )
+
+    start = start.with_permanent_folders()
+    imported_from = {} if stored_rows else sources
+    prepared = PreparedSft(config, start, data, split, first_prompt, history, longest_row, fields, imported_from)
     if is_resumed:
         return prepared
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import logging
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -13,12 +13,10 @@ from pydantic import TypeAdapter
 
 from haloforge.config import SftConfig
 from haloforge.config.blocks import Sources, format_sources, list_sources
-from haloforge.core.errors import BadInput
-from haloforge.core.files import format_json_line
-from haloforge.judge.importers import FieldReport, digest_source, find_source, find_validation_split, read_sft_rows
+from haloforge.judge.importers import FieldReport, find_source, find_validation_split, read_sft_rows
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.migrations.sft import recognise_rows
-from haloforge.run.folders.sft import SftFolder
+from haloforge.run.folders.task_store import Row, Source, digest_source
 
 log = logging.getLogger("haloforge")
 
@@ -30,13 +28,8 @@ class JobRows:
     """The rows of one SFT, as the model gets them: its own, the replayed ones, and those of `validation_file`."""
 
     rows: Sequence[SftRow]
-    source: str
-    """A digest of the bytes that they were imported from."""
-    identity: str
+    digest: str
     """What stands for them in the training's identity."""
-
-    def format_lines(self) -> Iterator[str]:
-        return map(format_json_line, dump_rows(self.rows))
 
 
 def use_validation_splits(config: SftConfig) -> SftConfig:
@@ -68,59 +61,35 @@ def import_rows(config: SftConfig, hidden: Collection[str], report: FieldReport)
     return training, read(data.validation_file, "validation data", evaluation_data=True)
 
 
-def read_stored_rows(config: SftConfig, folder: SftFolder) -> JobRows | None:
-    """Return the rows that the folder has, if their source has the same bytes or is gone."""
-    run = folder.statistics["run"]
-    if "rows" not in run:
-        return None
-
-    try:
-        if _digest_sources(config) != run["rows"]["source"]:
-            return None
-    except BadInput as missing:
-        if _list_sources(config) != _list_sources(SftConfig.model_validate(folder.read_config())):
-            raise  # another name, perhaps mistyped
-        log.info("the training goes on with the rows that it has stored: %s", missing)
-
-    lines = folder.read_row_lines()
-    if lines is None:
-        return None
-    return JobRows(parse_rows(map(json.loads, lines)), run["rows"]["source"], run["identity"]["data_digest"])
+def digest_sources(config: SftConfig) -> dict[str, Source]:
+    """Hash all that the rows come from, by the setting and the place in it that name each source."""
+    names_by_key = {
+        "data.train_file": config.data.train_file,
+        "data.validation_file": config.data.validation_file,
+        "replay.file": config.replay.file if config.replay.share else None,
+    }
+    return {
+        f"{key}.{position}": digest_source(name)
+        for key, names in names_by_key.items()
+        for position, name in enumerate(list_sources(names))
+    }
 
 
-def identify_rows(rows: Sequence[SftRow], config: SftConfig, run: dict[str, Any]) -> JobRows:
-    """Return rows that were just imported. If they are those of the stored training, they get its identity."""
-    source = _digest_sources(config)
-    dumped = dump_rows(rows)
+def identify_rows(dumped: Sequence[Row], run: dict[str, Any]) -> JobRows:
+    """Return rows in their stored form as a job's. `run` is that of the folder's statistics."""
     if as_trained := recognise_rows(run, dumped):
-        return JobRows(parse_rows(as_trained), source, run["identity"]["data_digest"])
+        return JobRows(parse_rows(as_trained), run["identity"]["data_digest"])
 
     digest = hashlib.sha256()
     for row in dumped:
-        digest.update(format_json_line(row).encode())
-    are_stored = "rows" in run and digest.hexdigest() == run["rows"]["digest"]
-    return JobRows(rows, source, run["identity"]["data_digest"] if are_stored else digest.hexdigest()[:32])
+        digest.update(json.dumps(row).encode())
+    return JobRows(parse_rows(dumped), digest.hexdigest()[:32])
 
 
-def dump_rows(rows: Iterable[SftRow]) -> list[dict[str, Any]]:
+def dump_rows(rows: Iterable[SftRow]) -> list[Row]:
     """Return the rows as they are stored. Defaults are left out, so that a new field changes no stored row."""
     return [_ROW.dump_python(row, exclude_defaults=True) for row in rows]
 
 
-def parse_rows(stored: Iterable[dict[str, Any]]) -> list[SftRow]:
+def parse_rows(stored: Iterable[Row]) -> list[SftRow]:
     return [_ROW.validate_python(row) for row in stored]
-
-
-def _list_sources(config: SftConfig) -> list[tuple[str, str]]:
-    """Return the names of all that the rows come from, each with what messages call it."""
-    sources = {
-        "training data": config.data.train_file,
-        "replay.file": config.replay.file if config.replay.share else None,
-        "validation data": config.data.validation_file,
-    }
-    return [(what, name) for what, names in sources.items() for name in list_sources(names)]
-
-
-def _digest_sources(config: SftConfig) -> str:
-    """Raises BadInput if one is not found."""
-    return " ".join(digest_source(find_source(name, what)) for what, name in _list_sources(config))

@@ -47,7 +47,6 @@ if TYPE_CHECKING:
     from haloforge.judge.importers.sources.files import log_progress as log_progress
     from haloforge.judge.importers.sources.files import read_rows as read_rows
     from haloforge.judge.importers.sources.hub_names import COMMIT_OPTION as COMMIT_OPTION
-    from haloforge.judge.importers.sources.sources import digest_source as digest_source
     from haloforge.judge.importers.sources.sources import fetch_if_on_hub as fetch_if_on_hub
     from haloforge.judge.importers.sources.sources import find_base_folder as find_base_folder
     from haloforge.judge.importers.sources.sources import find_source as find_source
@@ -93,7 +92,7 @@ _NAMES_BY_MODULE = {
     "sources.files": ("Row", "is_data_file", "is_row_file", "log_progress", "read_rows"),
     "sources.hub_names": ("COMMIT_OPTION",),
     "sources.sources": (
-        "digest_source", "fetch_if_on_hub", "find_base_folder", "find_source", "find_validation_split", "has_only_data",
+        "fetch_if_on_hub", "find_base_folder", "find_source", "find_validation_split", "has_only_data",
         "is_hub_name", "list_distinct_files", "list_source_files", "locate_outputs", "name_source", "pin_commit",
         "read_source_rows", "unpin_if_outdated",
     ),

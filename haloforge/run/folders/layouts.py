@@ -99,7 +99,7 @@ SFT = Layout(
     record="sft_statistics.json",
     record_key="schema",
     first_file="sft.log",
-    names=(*_TRAINING_NAMES, "checkpoint-[0-9]*", "sft_rows.jsonl"),
+    names=(*_TRAINING_NAMES, "checkpoint-[0-9]*", "stored_tasks.jsonl"),
     format=migrations.SFT,
 )
 BENCHMARK_SAMPLES = Layout(

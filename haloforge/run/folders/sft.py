@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import re
 import shutil
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -19,12 +19,12 @@ from haloforge import config as schema
 from haloforge import migrations
 from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput
-from haloforge.core.files import RowFile, format_json_line, read_whole_lines, replace_file, stop_on_write_error
-from haloforge.core.fingerprints import digest_file
+from haloforge.core.files import RowFile, format_json_line, stop_on_write_error
 from haloforge.core.ownership import choose_backup_path
 from haloforge.data.history import TaskHistory
 from haloforge.run.folders import layouts
 from haloforge.run.folders.output import LOGS_FOLDER, METRICS_FILE, METRICS_KEYS, OutputFolder
+from haloforge.run.folders.task_store import Row, Source, read_store, write_store
 from haloforge.run.folders.tensorboard_log import TensorBoardLog, remove_event_files
 from haloforge.trainer import checkpoints
 from haloforge.trainer.sft import FINAL_MODEL, SftReport
@@ -33,7 +33,6 @@ log = logging.getLogger("haloforge")
 
 STATISTICS = layouts.SFT.record
 LOG_FILE = layouts.SFT.first_file
-ROWS_FILE = "sft_rows.jsonl"
 OWN_FILES = re.compile(rf"(checkpoint-\d+|{FINAL_MODEL})(\.part)?")
 """The names of the folders that a training writes here."""
 
@@ -48,9 +47,9 @@ class Beginning:
     versions: dict[str, str]
     history: TaskHistory | None
     """None: the folder has it already."""
-    row_lines: Iterable[str]
-    source: str
-    """A digest of the bytes that the rows come from."""
+    sources: Mapping[str, Source]
+    rows: Sequence[Row] | None
+    """What was imported from the sources. None: the folder has it already."""
 
 
 class SftFolder(OutputFolder):
@@ -74,13 +73,10 @@ class SftFolder(OutputFolder):
         if (self.path / STATISTICS).exists():
             self.statistics, _ = migrations.SFT.read(self.path / STATISTICS)
 
-    def read_row_lines(self) -> Iterable[bytes] | None:
-        """Return the lines of the stored rows. None: their file has been deleted or changed."""
-        return read_whole_lines(self.path / ROWS_FILE) if self._has_rows() else None
-
-    def _has_rows(self) -> bool:
-        file = self.path / ROWS_FILE
-        return file.is_file() and digest_file(file) == self.statistics["run"].get("rows", {}).get("digest")
+    def read_rows(self, sources: Mapping[str, Source]) -> list[Row] | None:
+        """Return the stored rows. None: they must be imported again. Raises BadInput as `read_store` does."""
+        parts = read_store(self.path, sources, reading={})  # the settings for reading are a part of the identity
+        return parts["rows"] if parts else None
 
     def list_foreign_entries(self) -> list[Path]:
         """Also lists the models that another trainer has saved here since this command first used the folder."""
@@ -125,17 +121,14 @@ class SftFolder(OutputFolder):
         if beginning is None:
             return
 
-        file = self.path / ROWS_FILE
-        if not self._has_rows():
-            with stop_on_write_error(file), replace_file(file) as stream:
-                stream.writelines(beginning.row_lines)
+        if beginning.rows is not None:
+            write_store(self.path, beginning.sources, reading={}, parts={"rows": beginning.rows})
         if beginning.history is not None:
             beginning.history.write(self.path)
         self.write_config(beginning.config)
         self.write_json("versions.json", beginning.versions)
 
-        rows = {"source": beginning.source, "digest": digest_file(file)}
-        self.statistics["run"] |= beginning.run | {"name": self.path.name, "rows": rows}
+        self.statistics["run"] |= beginning.run | {"name": self.path.name}
         self.write_json(STATISTICS, self.statistics)
         self._beginning = None
 

@@ -120,7 +120,7 @@ def test_a_copy_of_a_run_that_followed_the_link_goes_on(run, tmp_path):
 def test_what_others_add_to_a_fine_tunings_folder_is_kept(tmp_path):
     with closing(SftFolder(tmp_path)) as folder:
         folder.open()
-        folder.begin(Beginning({"identity": {"seed": 1}}, {}, {}, None, [], ""))
+        folder.begin(Beginning({"identity": {"seed": 1}}, {}, {}, None, {}, []))
         folder.find_resume_point(None)
         folder.on_log({"step": 1, "train_loss": 1.0})
     put_files(tmp_path, "logs/server.log", "logs/trial/events.out.tfevents.1700000000.host.12.0")

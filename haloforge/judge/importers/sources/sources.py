@@ -10,7 +10,6 @@ its own.
 from __future__ import annotations
 
 import glob
-import hashlib
 import logging
 import os
 import re
@@ -19,7 +18,6 @@ from pathlib import Path
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
-from haloforge.core.fingerprints import digest_file
 from haloforge.core.launch import suggest_upload
 from haloforge.judge.importers.folders import layouts
 from haloforge.judge.importers.folders.folder_files import drop_aliases, list_files, refuse_gaps, sort_paths, walk_files
@@ -112,17 +110,6 @@ def _has_validation_split(name: str) -> bool:
 def fetch_if_on_hub(name: str | Path) -> Path:
     """Return the argument of a public reader as a source. Only a text can name a data set on the hub."""
     return fetch_rows(name) if isinstance(name, str) and is_hub_name(name) else Path(name)
-
-
-def digest_source(source: Path) -> str:
-    """Hash the bytes of a source's files, with their names inside it. Its own name and place do not matter."""
-    files = list_files(source) if source.is_dir() else _match_pattern(source)
-    root = source if source.is_dir() or not files else _find_common_folder(files)
-    try:
-        digests = [(str(file.relative_to(root)), digest_file(file)) for file in files or [source]]
-    except OSError as e:
-        raise BadInput(f"cannot read {e.filename}: {e.strerror}") from e
-    return hashlib.sha256(ascii(digests).encode()).hexdigest()[:32]
 
 
 def name_source(name: str | Sequence[str]) -> str:

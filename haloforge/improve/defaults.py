@@ -12,6 +12,7 @@ from haloforge.hardware.measuring import measure_hardware
 from haloforge.hardware.packages import require_kernel_compiler
 from haloforge.model.checkpoint import find_model, resolve_start_point
 from haloforge.model.known import list_models
+from haloforge.model.metadata import read_adapter_config
 from haloforge.model.project_form import decide_form
 from haloforge.model.prompt_format import inherit_prompt_format
 from haloforge.model.rendering import load_tokenizer
@@ -45,7 +46,7 @@ def choose_settings(overrides: Mapping[str, Any]) -> dict[str, Any]:
         default_settings["model.name"] = recommended[0].id
 
     start = overrides.get("sft_checkpoint") or overrides.get("model.name") or overrides.get("model")
-    if isinstance(start, str) and resolve_start_point(find_model(start)).adapter_dir:
+    if isinstance(start, str) and read_adapter_config(find_model(start)):
         default_settings["raft.references"] = True  # the adapter has not seen these tasks
     return {**default_settings, **overrides}
 
@@ -55,7 +56,7 @@ def turn_off_reasoning(config: RaftConfig) -> RaftConfig:
 
     Reference answers contain no reasoning, so this keeps evaluation and export consistent with training.
     """
-    start = resolve_start_point(find_model(str(config.start_point)))
+    start = resolve_start_point(find_model(str(config.start_point)), other_base=config.model.base)
     config = inherit_prompt_format(config, start)
     tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)
     if "enable_thinking" not in str(tokenizer.chat_template):
@@ -66,7 +67,7 @@ def turn_off_reasoning(config: RaftConfig) -> RaftConfig:
 
 def choose_kinds(config: RaftConfig) -> tuple[str, ...]:
     """Return the task kinds to mine: EDITOR_KINDS if the model is prompted by fill-in-the-middle, otherwise all."""
-    start = resolve_start_point(find_model(str(config.start_point)))
+    start = resolve_start_point(find_model(str(config.start_point)), other_base=config.model.base)
     form = decide_form(config, start, has_project_tasks=True).generation.project_form
     return EDITOR_KINDS if form == "infill" else KIND_NAMES
 

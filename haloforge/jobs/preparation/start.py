@@ -43,7 +43,7 @@ def find_resumed_start(config: RaftConfig, demo: DemoFolder | None, run: RunFold
         folder = record.get("start", record["base"])
         if not (folder and Path(folder).is_dir()):
             raise
-        return resolve_start_point(folder)
+        return resolve_start_point(folder, other_base=config.model.base and record["base"])
 
 
 def use_trained_prompt_format(config: RaftConfig) -> RaftConfig:

@@ -121,6 +121,10 @@ def stream_hub_rows(name: HubName, advice: str) -> Generator[Row, None, None]:
         BadInput, MissingTool: the data set cannot be fetched or read.
     """
     with _open_on_hub(name, advice) as builder:
+        if builder is None:
+            yield from _stream_named_files(name)
+            return
+
         splits = [*map(str, builder.config.data_files)]
         split = _choose_split(name.repo, splits, name.split, "choose one with :split=NAME")
 
@@ -132,10 +136,10 @@ def stream_hub_rows(name: HubName, advice: str) -> Generator[Row, None, None]:
             yield from _stream_split(builder, split, bool(name.limit))
 
 
-def _stream_named_files(datasets: Any, name: HubName) -> Iterator[Row]:
+def _stream_named_files(name: HubName) -> Iterator[Row]:
     for address in hub_layouts.find_named_files(name):
         if address.endswith(".parquet"):
-            builder = datasets.load_dataset_builder("parquet", data_files=address)
+            builder = _import_datasets(name.repo).load_dataset_builder("parquet", data_files=address)
             yield from _stream_split(builder, DEFAULT_SPLIT, bool(name.limit))
         else:
             yield from _stream_text_files([address])
@@ -144,17 +148,20 @@ def _stream_named_files(datasets: Any, name: HubName) -> Iterator[Row]:
 def list_hub_splits(name: HubName) -> list[str]:
     """Return the splits of a data set at `name.commit`. Raises as `stream_hub_rows`."""
     with _open_on_hub(name, "") as builder:
-        return [*map(str, builder.config.data_files)]
+        return [DEFAULT_SPLIT] if builder is None else [*map(str, builder.config.data_files)]
 
 
 @contextmanager
 def _open_on_hub(name: HubName, advice: str) -> Iterator[Any]:
-    """Yield the data set's builder, and explain the errors of the block."""
+    """Yield the data set's builder, or None if it has a script, and explain the errors of the block."""
     datasets = _import_datasets(name.repo)
     address = f"{SCHEME}datasets/{name.repo}"
     with _explain_errors(name.repo), translate_hub_errors(name.repo, "data set", advice), _explain_absence(name):
-        selection = _select_files(datasets, address, name)
-        yield datasets.load_dataset_builder(address, revision=name.commit, **selection)
+        if hub_layouts.has_script(name):
+            yield None
+        else:
+            selection = _select_files(datasets, address, name)
+            yield datasets.load_dataset_builder(address, revision=name.commit, **selection)
 
 
 def _are_plain_text(builder: Any, addresses: Sequence[str], is_limited: bool) -> bool:

@@ -126,7 +126,7 @@ def describe_gpus() -> list[dict[str, Any]]:
 
 def describe_process() -> dict[str, Any]:
     """Describe the calling process: its node, pid, code digest, package versions and compilers."""
-    from haloforge.judge.verifiers.builds.rows import read_tool_versions
+    from haloforge.judge.api.machine import read_tool_versions
     from haloforge.run.versions import collect_versions
 
     software = collect_versions()

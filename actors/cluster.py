@@ -29,7 +29,7 @@ from haloforge.core.errors import BadInput, RunStopped
 from haloforge.hardware import devices, formats
 from haloforge.hardware.devices import Gpu
 from haloforge.hardware.formats import Device
-from haloforge.judge.code_digest import digest_code
+from haloforge.judge.api.provenance import digest_code
 from haloforge.processes import sockets
 from haloforge.progress.terminal import Terminated, is_debug_on, summarise_error
 

@@ -19,7 +19,7 @@ from haloforge.actors.pool import VerifierPool
 from haloforge.actors.survey import ask_node, survey_cluster
 from haloforge.config import ClusterBlock
 from haloforge.core.errors import BadInput, MissingTool
-from haloforge.judge.verifiers.self_test import SelfTestResult, run_self_test
+from haloforge.judge.api.machine import SelfTestResult, run_self_test
 
 log = logging.getLogger("haloforge")
 

@@ -25,9 +25,9 @@ from haloforge.hardware.formats import Device, apply_device_formats
 from haloforge.hardware.needs import UNKNOWN_PROMPTS, PromptSizes
 from haloforge.hardware.sizing import Sizing, apply_gpu_plan, compute_sequence_limit
 from haloforge.hardware.spreading import FreeResources, place_engines
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.verdicts import Fingerprints
-from haloforge.judge.verifiers import languages_of
+from haloforge.judge.api.answers import languages_of
+from haloforge.judge.api.tasks import get_kind
+from haloforge.judge.api.verdicts import Fingerprints
 from haloforge.model.shape import UnknownModelSize, read_model_shape
 from haloforge.model.vision import count_max_images
 from haloforge.trainer.targets import resolve_targets

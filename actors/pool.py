@@ -24,8 +24,8 @@ from haloforge.actors.task_data import send_data
 from haloforge.actors.verifier import RayVerifier
 from haloforge.core.errors import HaloforgeError, MissingTool, ProcessLost
 from haloforge.core.records import INFRA_ERROR, Answer, Sample, Task, VerifyResult
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.verifiers.custom import collect_code
+from haloforge.judge.api.tasks import get_kind
+from haloforge.judge.api.verifiers import collect_code
 
 log = logging.getLogger("haloforge")
 

@@ -18,10 +18,10 @@ from haloforge.core.differences import list_differences
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.hardware.builds import read_package_builds
 from haloforge.hardware.devices import read_memory_bytes
-from haloforge.judge.languages import LANGUAGES
-from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
-from haloforge.judge.verifiers.custom import CustomCode, collect_code, install_code
-from haloforge.judge.verifiers.installed import LIBRARIES, describe_machine
+from haloforge.judge.api.answers import LANGUAGES
+from haloforge.judge.api.machine import EVERY_LANGUAGE
+from haloforge.judge.api.provenance import LIBRARIES, describe_machine
+from haloforge.judge.api.verifiers import CustomCode, collect_code, install_code
 
 log = logging.getLogger("haloforge")
 
@@ -47,8 +47,8 @@ def inspect_node(
     kind: str, arguments: dict[str, Any], languages: Sequence[str], code: Mapping[str, CustomCode], self_test: bool
 ) -> dict[str, Any]:
     """Describe the node that this runs on, including its missing packages and what its verifier lacks."""
-    from haloforge.judge.judge import Judge
-    from haloforge.judge.verifiers.self_test import require_known_verdicts
+    from haloforge.judge.api.machine import require_known_verdicts
+    from haloforge.judge.api.verdicts import Judge
 
     lacks = ""
     fingerprint = None

@@ -11,8 +11,7 @@ import ray
 from haloforge.actors.cluster import Cluster, Node, run_on_node
 from haloforge.actors.folders import CHUNK_BYTES, read_folder
 from haloforge.core.records import ImageFile, Task
-from haloforge.judge.images import find_missing, read_image, store_images
-from haloforge.judge.kinds import get_kind
+from haloforge.judge.api.tasks import find_missing, get_kind, read_image, store_images
 
 log = logging.getLogger("haloforge")
 

@@ -23,14 +23,10 @@ from haloforge.actors.task_data import send_data
 from haloforge.actors.verifier import NICENESS
 from haloforge.core.records import Task, ToolCall
 from haloforge.generators.episodes import build_tool_settings
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.provenance.data_files import Access
-from haloforge.judge.provenance.watching import Relay, announce
-from haloforge.judge.tools.definitions import ToolSettings
-from haloforge.judge.tools.results import ToolResult
-from haloforge.judge.tools.runner import Session, ToolRunner
-from haloforge.judge.tools.worker import EnvironmentReport
-from haloforge.judge.verifiers.custom import CustomCode, install_code
+from haloforge.judge.api.provenance import Access, Relay, announce
+from haloforge.judge.api.tasks import get_kind
+from haloforge.judge.api.tools import EnvironmentReport, Session, ToolResult, ToolRunner, ToolSettings
+from haloforge.judge.api.verifiers import CustomCode, install_code
 
 
 class ToolActor:

@@ -14,11 +14,10 @@ import ray
 from haloforge.actors.calls import CALL_TIMEOUT_S, STATUS_GROUP, await_result, describe_process
 from haloforge.actors.cluster import Node, check_code, pin_to_node
 from haloforge.core.records import Answer, VerifyResult
-from haloforge.judge.judge import Judge
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.provenance.data_files import Access
-from haloforge.judge.provenance.watching import Relay, announce
-from haloforge.judge.verifiers.custom import CustomCode, install_code
+from haloforge.judge.api.provenance import Access, Relay, announce
+from haloforge.judge.api.tasks import get_kind
+from haloforge.judge.api.verdicts import Judge
+from haloforge.judge.api.verifiers import CustomCode, install_code
 
 NICENESS = 5
 """With this niceness, an engine gets about three quarters of a core that it shares with a verifier."""

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from haloforge.core.errors import BadInput as BadInput
     from haloforge.core.errors import HaloforgeError as HaloforgeError
     from haloforge.core.errors import RunStopped as RunStopped
-    from haloforge.judge.kinds.sql.prompting import build_sql_prompt as build_sql_prompt
+    from haloforge.judge.api.sql import build_sql_prompt as build_sql_prompt
 
 __version__ = "0.6.0"
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ast
 import graphlib
+import importlib
 import re
 import subprocess
 import sys
@@ -19,7 +20,7 @@ from tests.support.paths import ROOT
 PARTS = {
     "judge": (
         *("languages", "profiles", "code_digest", "provenance"),
-        *("answers", "tasks", "sandbox", "workers", "verifiers", "tools", "verdicts", "judging", "judge"),
+        *("answers", "tasks", "sandbox", "workers", "verifiers", "tools", "verdicts", "judging", "judge", "api"),
     ),
     "run": (
         "versions",
@@ -98,18 +99,25 @@ def test_the_judge_and_the_rewards_need_only_the_core_and_the_migrations():
     assert set(map(room, list_imports_of(GROUPS["judge"]))) <= {"", "core", "migrations", *GROUPS["judge"]}
 
 
-def test_other_groups_import_exactly_the_entry_points_that_the_judges_page_names():
-    def list_named(text):
-        rows = re.findall(r"^\| [^|]+ \| (`.*) \|$", text, re.M)
-        return {f"haloforge.judge.{name}" for row in rows for name in re.findall(r"`([\w.]+)`", row)}
-
-    def list_used(rooms):
-        return {target for target in list_imports_of(rooms) if room(target) == "judge"}
-
+def test_other_packages_import_exactly_the_entry_points_that_the_judges_page_names():
     chapter = (ROOT / "haloforge/judge/README.md").read_text().partition("\n## Entry points\n")[2]
-    for_all, for_data = map(list_named, chapter.split("\n### "))
-    assert list_used({"", *ROOMS} - {"judge", "data"}) == for_all
-    assert list_used(["data"]) - for_all == for_data
+    rows = re.findall(r"^\| [^|]+ \| (`.*) \|$", chapter, re.M)
+    named = {f"haloforge.judge.api.{name}" for row in rows for name in re.findall(r"`(\w+)`", row)}
+    assert {target for target in list_imports_of({"", *ROOMS} - {"judge"}) if room(target) == "judge"} == named
+
+
+def test_each_name_of_an_entry_point_exists_and_is_used():
+    def list_from_imports(tree):
+        statements = (node for node in ast.walk(tree) if isinstance(node, ast.ImportFrom))
+        return {(node.module, alias.name) for node in statements for alias in node.names}
+
+    entry_points = [name for name in MODULES if name.startswith("haloforge.judge.api.")]
+    listed = {(entry, name) for entry in entry_points for _, name in list_from_imports(MODULES[entry])}
+    listed = {(entry, name) for entry, name in listed if name not in ("TYPE_CHECKING", "import_on_use")}
+    used = {pair for tree in MODULES.values() for pair in list_from_imports(tree) if pair[0] in entry_points}
+    assert listed == used
+    for entry, name in listed:
+        getattr(importlib.import_module(entry), name)
 
 
 @pytest.mark.parametrize("whole", PARTS)

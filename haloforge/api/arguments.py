@@ -23,17 +23,18 @@ from haloforge import config as schema
 from haloforge.config import ConfigLayer, RaftConfig, ResolvedConfig, SftConfig
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import format_json_line, stop_on_write_error, write_text
-from haloforge.judge.importers import convert_types, drop_table_nulls, is_row_file, is_sql_row, name_source
-from haloforge.judge.kinds.sql.engines import refuse_address
-from haloforge.judge.verifiers import Verifier
-from haloforge.judge.verifiers.pickled import (
+from haloforge.judge.api.importers import convert_types, drop_table_nulls, is_row_file, is_sql_row, name_source
+from haloforge.judge.api.sql import refuse_address
+from haloforge.judge.api.verifiers import (
     CLASS_NAME,
     OBJECT_NAME,
+    VERIFIERS,
+    Verifier,
+    choose_unread,
     digest_behaviour,
     format_object_module,
     format_verifier_module,
 )
-from haloforge.judge.verifiers.registry import VERIFIERS, choose_unread
 from haloforge.run.folders.output import PYTHON_SOURCE, ConfigT, resolve_config
 
 Config = str | os.PathLike[str] | Mapping[str, Any] | RaftConfig | SftConfig | None

@@ -11,8 +11,8 @@ from haloforge.config.blocks import list_sources
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.jobs.preparation.commits import SOURCE_KEYS
-from haloforge.judge.importers import list_source_files
-from haloforge.judge.verifiers import VERIFIERS
+from haloforge.judge.api.importers import list_source_files
+from haloforge.judge.api.verifiers import VERIFIERS
 
 MAX_TEXT_BYTES = 2**20
 """The size limit of code, of tests, and of a prompt."""

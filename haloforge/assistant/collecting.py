@@ -13,7 +13,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import format_json_line, write_text
 from haloforge.core.records import PASSED, Task, VerifyResult
 from haloforge.core.texts import decode_text
-from haloforge.judge.tasks.prompts import compute_content_digest, format_prompt_row
+from haloforge.judge.api.tasks import compute_content_digest, format_prompt_row
 
 MAX_FILE_BYTES = 64 * 2**20
 """The size limit of the collection, which is rewritten whole for each new task."""

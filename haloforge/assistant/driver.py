@@ -26,7 +26,7 @@ from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.files import FileLock, LockHeld, find_lock_holder, name_this_process
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs import raft
-from haloforge.judge.verifiers.base import make_printable
+from haloforge.judge.api.verifiers import make_printable
 from haloforge.progress.terminal import exit_on_error
 from haloforge.run.folders.layouts import LOCK_FILE
 from haloforge.run.reports.status import is_run_folder

@@ -14,13 +14,11 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import PASSED, Answer, Task
 from haloforge.core.texts import read_text
 from haloforge.data.audit import audit, can_mutate
-from haloforge.judge.answers.detect import parse_language
-from haloforge.judge.importers import has_fences, open_notebook, read_tests
-from haloforge.judge.judge import Judge, get_judge
-from haloforge.judge.languages import LANGUAGES
-from haloforge.judge.tasks.answers import make_answer
-from haloforge.judge.verdicts.summary import MAX_LINE_CHARACTERS, summarise_verdict
-from haloforge.judge.verifiers.base import make_printable
+from haloforge.judge.api.answers import LANGUAGES, parse_language
+from haloforge.judge.api.importers import has_fences, open_notebook, read_tests
+from haloforge.judge.api.tasks import make_answer
+from haloforge.judge.api.verdicts import MAX_LINE_CHARACTERS, Judge, get_judge, summarise_verdict
+from haloforge.judge.api.verifiers import make_printable
 
 OWN_TESTS_NOTE = "The assistant brought these tests and could have weakened them. Say so when you report this."
 MAX_SHOWN_PROGRAMS = 10

@@ -17,7 +17,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import find_lock_holder
 from haloforge.core.records import STATUSES
 from haloforge.evaluation.rows import parse_verdict_row
-from haloforge.judge.verdicts.summary import summarise_verdict
+from haloforge.judge.api.verdicts import summarise_verdict
 from haloforge.progress.listeners import PROGRESS_FILE
 from haloforge.run.folders import stopping
 from haloforge.run.folders.run import RunFolder

@@ -27,8 +27,7 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
-from haloforge.judge.answers.turns import mend_characters
-from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.api.answers import LANGUAGES, mend_characters
 
 MAX_JUDGES = 4
 MAX_ERROR_CHARACTERS = 2000

@@ -12,9 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from haloforge.core.errors import HaloforgeError, RunStopped
-from haloforge.judge.workers.pool import WorkerPool
-from haloforge.judge.workers.process import ProcessFailed
-from haloforge.judge.workers.serving import answer_requests
+from haloforge.judge.api.workers import ProcessFailed, WorkerPool, answer_requests
 from haloforge.progress.terminal import summarise_error
 
 log = logging.getLogger("haloforge")

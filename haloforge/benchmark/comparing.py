@@ -10,7 +10,7 @@ from typing import Any
 from haloforge.benchmark.forms import QUESTION_BUILDERS
 from haloforge.benchmark.results import Result, get_groups, get_problems, has_rewards
 from haloforge.core.errors import BadInput
-from haloforge.judge.provenance import Provenance
+from haloforge.judge.api.provenance import Provenance
 from haloforge.run.reports.tables import format_gain
 from haloforge.stats.comparison import Comparison, compare_outcomes
 from haloforge.stats.outcomes import Outcome, make_outcomes

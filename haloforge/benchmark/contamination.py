@@ -13,9 +13,7 @@ from haloforge.data.likeness import normalise_text
 from haloforge.data.lineage import find_own_roles
 from haloforge.evaluation.rows import parse_sample_row
 from haloforge.jobs.preparation.ancestors import read_history
-from haloforge.judge.kinds import get_kind, get_subject
-from haloforge.judge.tasks.hints import remove_language_hint
-from haloforge.judge.tasks.prompts import name_function
+from haloforge.judge.api.tasks import get_kind, get_subject, name_function, remove_language_hint
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.run import RunFolder
 

@@ -25,11 +25,9 @@ from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.generators.base import Generator
 from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, digest_schemas, make_bad_rows
 from haloforge.jobs.preparation.tools import offer_tools, try_episode
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.provenance import Changes, Provenance
-from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.prompts import format_placeless_row
-from haloforge.judge.verifiers import check_ready
+from haloforge.judge.api.provenance import Changes, Provenance
+from haloforge.judge.api.tasks import BadRows, format_placeless_row, get_kind
+from haloforge.judge.api.verifiers import check_ready
 from haloforge.migrations.benchmarks import adopt_tasks
 from haloforge.progress.stages import ProgressListener, Stage
 from haloforge.run.folders.output import list_named_paths

@@ -12,8 +12,7 @@ from typing import Any, NamedTuple
 from haloforge.core.errors import BadInput
 from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, UNDECIDED, Task, VerifiedSample
 from haloforge.evaluation.verified import get_score, group_by_prompt, is_solved, is_solved_leniently
-from haloforge.judge.kinds import get_family, get_kind
-from haloforge.judge.tasks.prompts import compute_content_digest
+from haloforge.judge.api.tasks import compute_content_digest, get_family, get_kind
 from haloforge.run.metrics import name_criterion, ratio
 from haloforge.stats.interval import Estimate, estimate_mean
 from haloforge.stats.outcomes import make_outcomes

@@ -16,12 +16,17 @@ from pathlib import Path
 from haloforge.benchmark.own_answers import read_own_answers
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, Turn
-from haloforge.judge.images import make_white_image
-from haloforge.judge.importers import parse_sft_row
-from haloforge.judge.kinds import get_family, get_form
-from haloforge.judge.languages import get_title
-from haloforge.judge.profiles import FUNCTION_ENDS, PYTHON_STOP
-from haloforge.judge.tasks.prompts import format_prompt_row, name_function
+from haloforge.judge.api.answers import get_title
+from haloforge.judge.api.importers import parse_sft_row
+from haloforge.judge.api.tasks import (
+    FUNCTION_ENDS,
+    PYTHON_STOP,
+    format_prompt_row,
+    get_family,
+    get_form,
+    make_white_image,
+    name_function,
+)
 
 Question = tuple[Task, Form]
 """A task with its final prompt text, and its format (prefill, stop strings, whether the text is continued)."""

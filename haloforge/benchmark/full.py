@@ -19,7 +19,7 @@ from haloforge.jobs import raft
 from haloforge.jobs.child import call_in_child
 from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks_for
 from haloforge.jobs.preparation.tools import use_environment_reward
-from haloforge.judge.importers import name_source
+from haloforge.judge.api.importers import name_source
 from haloforge.model.metadata import read_json_object
 from haloforge.progress.terminal import show
 from haloforge.run.folders.output import OutputFolder

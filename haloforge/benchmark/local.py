@@ -25,9 +25,8 @@ from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.tools import require_tool_format
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.provenance import Changes, Provenance
-from haloforge.judge.tasks.prompts import name_function
+from haloforge.judge.api.provenance import Changes, Provenance
+from haloforge.judge.api.tasks import get_kind, name_function
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.foreign_adapters import require_usable_adapter
 from haloforge.model.metadata import read_context_length

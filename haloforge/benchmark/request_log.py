@@ -12,7 +12,7 @@ from haloforge.benchmark.figures import Cost
 from haloforge.benchmark.samples_folder import REQUESTS_FILE
 from haloforge.core.files import RowFile
 from haloforge.core.records import SampleRequest, VerifiedSample
-from haloforge.judge.answers.extract import remove_thoughts
+from haloforge.judge.api.answers import remove_thoughts
 from haloforge.model.server.client import Client
 from haloforge.model.server.replies import CUT_OFF, Reply
 

@@ -12,8 +12,7 @@ from typing import Any
 
 from haloforge import migrations
 from haloforge.core.files import RowFile, format_json_line, stop_on_disk_error, write_text
-from haloforge.judge.provenance import Changes, Provenance
-from haloforge.judge.provenance.watching import record_data_files
+from haloforge.judge.api.provenance import Changes, Provenance, record_data_files
 from haloforge.model.metadata import read_json_object
 from haloforge.run.folders import layouts
 from haloforge.run.folders.output import OutputFolder

@@ -30,8 +30,8 @@ from haloforge.generators.asking import CHAT_TOKENS, Asker, find_fillable_gap
 from haloforge.generators.base import Generator
 from haloforge.generators.episodes import open_local_tools
 from haloforge.generators.served import ServedGenerator
-from haloforge.judge.provenance import Changes, Provenance
-from haloforge.judge.tasks.prompts import name_function
+from haloforge.judge.api.provenance import Changes, Provenance
+from haloforge.judge.api.tasks import name_function
 from haloforge.model.server.address import find_key, parse_address
 from haloforge.model.server.client import Client, explain_stop
 from haloforge.model.server.quirks import LIMIT_NAMES

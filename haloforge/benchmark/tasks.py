@@ -22,12 +22,10 @@ from haloforge.data.questions import ShownDatabase, read_questions
 from haloforge.evaluation.verifier_settings import build_verifier_arguments, list_verifier_languages
 from haloforge.jobs.preparation.run_store import list_named_files
 from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows, read_tasks, read_tasks_for
-from haloforge.judge.importers import is_hub_name, name_source
-from haloforge.judge.provenance import digest_values
-from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.prompts import finish_prompt, name_function
-from haloforge.judge.tasks.rows import read_row, write_row
-from haloforge.judge.verifiers.registry import choose_unread
+from haloforge.judge.api.importers import is_hub_name, name_source
+from haloforge.judge.api.provenance import digest_values
+from haloforge.judge.api.tasks import BadRows, finish_prompt, name_function, read_row, write_row
+from haloforge.judge.api.verifiers import choose_unread
 from haloforge.run.folders.task_store import Row, digest_source, read_store, write_store
 
 EXAMPLES = "few-shot examples"

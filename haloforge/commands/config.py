@@ -60,7 +60,7 @@ def validate(
 
 def check_verifier(file: str, config: RaftConfig | SftConfig) -> None:
     """Raises BadInput if a RAFT config names a verifier that does not exist."""
-    from haloforge.judge.verifiers import kind_of
+    from haloforge.judge.api.verifiers import kind_of
 
     if isinstance(config, RaftConfig):
         try:

@@ -24,7 +24,7 @@ from haloforge.progress.terminal import exit_on_error, show
 
 if TYPE_CHECKING:
     from haloforge.data.audit import AuditFinding
-    from haloforge.judge.judge import Judge
+    from haloforge.judge.api.verdicts import Judge
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -125,7 +125,7 @@ def split(
     """Split a file into training and held-out rows. Rows on one problem or function stay together."""
     from haloforge.data.files import SPLIT_COMMAND, write_selections
     from haloforge.data.splitting import LEFT_OUT, SURPLUS, is_mined, split_mined_rows, split_rows
-    from haloforge.judge.importers import find_base_folder, find_source, locate_outputs, read_joined_rows
+    from haloforge.judge.api.importers import find_base_folder, find_source, locate_outputs, read_joined_rows
 
     with exit_on_error(debug):
         if held_out + validation > 1:
@@ -167,7 +167,7 @@ def decontaminate(
 ) -> None:
     """Remove rows that overlap with evaluation data, and say which and why."""
     from haloforge.data.files import find_leaking_rows, write_selections
-    from haloforge.judge.importers import find_base_folder, find_source, locate_outputs, read_joined_rows
+    from haloforge.judge.api.importers import find_base_folder, find_source, locate_outputs, read_joined_rows
 
     with exit_on_error(debug):
         sources = [find_source(name, "input") for name in files]
@@ -194,7 +194,7 @@ def decontaminate(
 def stats(files: Rows, column: Columns = None, debug: Debug = False) -> None:
     """Count what each file has: its fields and their use, languages, kinds of tests, lengths, repeated problems."""
     from haloforge.data.stats import describe_file
-    from haloforge.judge.importers import find_source
+    from haloforge.judge.api.importers import find_source
 
     with exit_on_error(debug):
         for source in [find_source(name, "input") for name in files]:
@@ -220,10 +220,9 @@ def validate(
     """
     from haloforge.core.files import format_json_line, replace_file, stop_on_write_error
     from haloforge.data.audit import check_auditable, describe_findings, make_finding_row
-    from haloforge.judge.importers import find_source, locate_outputs
-    from haloforge.judge.judge import Judge
-    from haloforge.judge.tasks.bad_rows import BadRows
-    from haloforge.judge.tasks.prompts import add_solution, read_prompts, write_prompts
+    from haloforge.judge.api.importers import find_source, locate_outputs
+    from haloforge.judge.api.tasks import BadRows, add_solution, read_prompts, write_prompts
+    from haloforge.judge.api.verdicts import Judge
 
     with exit_on_error(debug):
         sources = [find_source(name, "prompts") for name in files]
@@ -361,10 +360,9 @@ def answer(
     from haloforge.config.deadline import parse_deadline
     from haloforge.data.generating.backends import TokenBudget, parse_price
     from haloforge.data.generating.teacher import Teacher, choose_tasks, find_teacher
-    from haloforge.judge.importers import find_source, locate_outputs
-    from haloforge.judge.judge import Judge
-    from haloforge.judge.tasks.bad_rows import BadRows
-    from haloforge.judge.tasks.prompts import read_prompts
+    from haloforge.judge.api.importers import find_source, locate_outputs
+    from haloforge.judge.api.tasks import BadRows, read_prompts
+    from haloforge.judge.api.verdicts import Judge
 
     with exit_on_error(debug, quiet):
         bad_rows = BadRows(skip_bad)

@@ -27,7 +27,7 @@ def choose_database(database: str | None, tables: str | None, no_values: bool) -
         return None
 
     from haloforge.data.questions import ShownDatabase
-    from haloforge.judge.kinds.sql.engines import refuse_address
+    from haloforge.judge.api.sql import refuse_address
 
     refuse_address(database)
     names = tuple(name.strip() for name in tables.split(",")) if tables else ()

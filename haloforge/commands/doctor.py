@@ -14,7 +14,7 @@ from typing import Annotated
 import typer
 
 from haloforge.core.errors import EXIT_BAD_INPUT, EXIT_DONE, MissingTool
-from haloforge.judge import sandbox
+from haloforge.judge.api.machine import sandbox
 from haloforge.readiness import Check, format_checks, isolation
 
 

@@ -68,7 +68,7 @@ def improve(
         from haloforge.improve.request import ProjectTests, Request
         from haloforge.improve.tasks import is_project, warn_of_new_tasks
         from haloforge.jobs.preparation.tasks import find_task_file
-        from haloforge.judge.importers import is_hub_name, name_source, pin_commit
+        from haloforge.judge.api.importers import is_hub_name, name_source, pin_commit
 
         local_path = None if is_hub_name(source) else find_task_file(source, "project or tasks").resolve()
         has_project = local_path is not None and is_project(local_path)

@@ -47,7 +47,7 @@ def mine(
     with exit_on_error(debug):
         from haloforge.data.mining import Options, mine_project
         from haloforge.data.mining.kinds import parse_kinds
-        from haloforge.judge.kinds.project.request import parse_variables
+        from haloforge.judge.api.projects import parse_variables
 
         project_path = paths.find_input(folder, "project").resolve()
         if not project_path.is_dir():

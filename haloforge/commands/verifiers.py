@@ -14,7 +14,7 @@ from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
 from haloforge.progress.terminal import exit_on_error, show
 
 if TYPE_CHECKING:
-    from haloforge.judge.verifiers.self_test import SelfTestResult
+    from haloforge.judge.api.machine import SelfTestResult
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -25,9 +25,8 @@ def list_verifiers(cluster: Cluster = None, debug: Debug = False) -> None:
     with exit_on_error(debug, quiet=not debug):
         results: list[SelfTestResult] = []
         if cluster is None:
-            from haloforge.judge import sandbox
-            from haloforge.judge.verifiers import VERIFIERS
-            from haloforge.judge.verifiers.self_test import run_self_test
+            from haloforge.judge.api.machine import run_self_test, sandbox
+            from haloforge.judge.api.verifiers import VERIFIERS
 
             show(f"this machine: {sandbox.level()}")
             for name in VERIFIERS:  # self-tests can take seconds, so print each result at once

@@ -18,9 +18,14 @@ from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
 from haloforge.core.ownership import has_content, is_json_with, require_own_file
 from haloforge.core.records import COMPILED, INFRA_ERROR, SCORED, STATUSES, UNKNOWN, VerifyResult
-from haloforge.judge.judging import AnswerJudge, verify_answers
-from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
-from haloforge.judge.verdicts.rows import VerdictRows, make_result_row
+from haloforge.judge.api.verdicts import (
+    AnswerJudge,
+    VerdictCache,
+    VerdictRows,
+    make_result_row,
+    open_verdict_cache,
+    verify_answers,
+)
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
 from haloforge.progress.terminal import cancel_on_sigterm, exit_on_error, print_to_stderr, show, write_json
@@ -122,7 +127,7 @@ async def run_job(
     job: VerifyJob, output: str | None, no_cache: bool, quiet: bool, single: bool, as_json: bool
 ) -> Stage:
     """Verify the answers that the output file does not have yet. Return the counts over all answers, old and new."""
-    from haloforge.judge.verdicts.summary import summarise_verdict
+    from haloforge.judge.api.verdicts import summarise_verdict
 
     file = paths.resolve_output(output) if output else None
     rows = VerdictRows(file, job.describe(file)) if file else None
@@ -195,7 +200,7 @@ async def open_judge(job: VerifyJob, no_cache: bool) -> AsyncIterator[tuple[Answ
 
 def format_verdict(name: str, result: VerifyResult) -> Iterable[str]:
     """Format a verdict for the terminal, without the control characters that programs and compilers may print."""
-    from haloforge.judge.verifiers.base import make_printable
+    from haloforge.judge.api.verifiers import make_printable
 
     reward = "" if result.reward is None else f", reward {result.reward:g}"
     if result.reward and not result.success:

@@ -14,8 +14,8 @@ from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
 from haloforge.core.texts import decode_text
-from haloforge.judge.answers.detect import parse_language
-from haloforge.judge.importers import (
+from haloforge.judge.api.answers import parse_language
+from haloforge.judge.api.importers import (
     find_source,
     has_fences,
     is_hub_name,
@@ -25,15 +25,18 @@ from haloforge.judge.importers import (
     read_cases,
     read_tests,
 )
-from haloforge.judge.judge import Judge
-from haloforge.judge.provenance import Provenance, digest_values
-from haloforge.judge.tasks.answers import RowAnswer, UnusableRow, make_answer, read_answers
-from haloforge.judge.tasks.bad_rows import BadRows, EarlyNotice
-from haloforge.judge.tasks.prompts import read_prompts
-from haloforge.judge.verifiers.base import format_reasons
-from haloforge.judge.verifiers.cache_keys import serialise_deciding_fields
-from haloforge.judge.verifiers.describing import describe_judging
-from haloforge.judge.verifiers.registry import is_users_own
+from haloforge.judge.api.provenance import Provenance, describe_judging, digest_values, serialise_deciding_fields
+from haloforge.judge.api.tasks import (
+    BadRows,
+    EarlyNotice,
+    RowAnswer,
+    UnusableRow,
+    make_answer,
+    read_answers,
+    read_prompts,
+)
+from haloforge.judge.api.verdicts import Judge
+from haloforge.judge.api.verifiers import format_reasons, is_users_own
 
 _PROSE = ("md", "markdown", "txt")
 """Suffixes of files that hold raw model output: prose with code in it."""

@@ -68,7 +68,7 @@ def train(
     with exit_on_error(debug, quiet):
         from haloforge.data.image_tasks import IMAGE_SETS, find_own_file, load_image_tasks, write_tasks
         from haloforge.data.prepare import is_for_evaluation
-        from haloforge.judge.importers import is_hub_name
+        from haloforge.judge.api.importers import is_hub_name
 
         settings = PRESETS | collect_settings(flag_values, set_)
         requested = raft.resolve_config(config, settings, fresh).config
@@ -127,7 +127,7 @@ def benchmark(
         from haloforge.data.grouping import take_with_groups
         from haloforge.data.image_tasks import IMAGE_SETS, load_image_tasks
         from haloforge.data.sets import SETS
-        from haloforge.judge.importers import is_hub_name
+        from haloforge.judge.api.importers import is_hub_name
 
         if dataset in IMAGE_SETS:
             split = split or SETS[dataset].for_evaluation[0]

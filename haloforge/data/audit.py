@@ -20,17 +20,19 @@ from haloforge.core.records import COMPILE_ERROR, PASSED, UNDECIDED, Answer, Tas
 from haloforge.data.counterexamples import RUN_CPU_S, CounterexampleFinder
 from haloforge.data.mining.gate import REFUSES_REFERENCE, Gate
 from haloforge.data.mutants import MUTANT_COUNT, Mutant, list_cheats, list_mutants, list_stub_bodies, pick_evenly
-from haloforge.judge.answers.assemble import assemble_program, find_entry_points
-from haloforge.judge.answers.assemble.gaps import GAPS, find_function, find_functions
-from haloforge.judge.answers.lexing import mask_literals, parse_python
-from haloforge.judge.judge import Judge
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.kinds.program.execution import OutputRunner
-from haloforge.judge.kinds.record import Layout
-from haloforge.judge.languages.record import NO_BODY
-from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.verifiers import Verifier
-from haloforge.judge.verifiers.registry import find_unusable
+from haloforge.judge.api.answers import (
+    GAPS,
+    NO_BODY,
+    assemble_program,
+    find_entry_points,
+    find_function,
+    find_functions,
+    mask_literals,
+    parse_python,
+)
+from haloforge.judge.api.tasks import BadRows, Layout, get_kind
+from haloforge.judge.api.verdicts import Judge
+from haloforge.judge.api.verifiers import OutputRunner, Verifier, find_unusable
 
 MIN_SURVIVING_MUTANTS = 3
 """Tests count as too weak only after this many accepted mutants.

@@ -11,9 +11,9 @@ from typing import Any
 
 from haloforge.core.records import Task
 from haloforge.data.mutants import Mutant
-from haloforge.judge import compare
-from haloforge.judge.answers.lexing import parse_python
-from haloforge.judge.kinds.program.execution import OutputRunner
+from haloforge.judge.api.answers import parse_python
+from haloforge.judge.api.tasks import compare
+from haloforge.judge.api.verifiers import OutputRunner
 
 MAX_TRIED_INPUTS = 60
 """How many inputs are tried to tell an accepted answer from the reference."""

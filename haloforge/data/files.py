@@ -11,7 +11,7 @@ from haloforge.core.files import format_json_line, hold_output, replace_file, re
 from haloforge.core.ownership import remember_written, require_own_file, was_written
 from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
-from haloforge.judge.importers import (
+from haloforge.judge.api.importers import (
     Row,
     find_base_folder,
     find_source,
@@ -21,8 +21,7 @@ from haloforge.judge.importers import (
     read_placed_rows,
     rebase_row,
 )
-from haloforge.judge.kinds import get_subject
-from haloforge.judge.tasks.prompts import add_solution, parse_prompt, parse_task
+from haloforge.judge.api.tasks import add_solution, get_subject, parse_prompt, parse_task
 
 SPLIT_COMMAND = "data split"
 

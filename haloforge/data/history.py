@@ -20,9 +20,7 @@ from haloforge.core.records import Task
 from haloforge.data.grouping import flatten_reference, join_turns, write_question
 from haloforge.data.likeness import make_sketch, normalise_text
 from haloforge.data.overlap import remove_boilerplate
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.tasks.prompts import name_function
-from haloforge.judge.tasks.sft_rows import SftRow
+from haloforge.judge.api.tasks import SftRow, get_kind, name_function
 
 HISTORY_FILE = "task_history.json"
 

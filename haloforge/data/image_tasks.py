@@ -15,7 +15,7 @@ from haloforge.core.files import write_text
 from haloforge.core.records import Task
 from haloforge.data.prepare import tasks
 from haloforge.data.sets import SETS
-from haloforge.judge.importers import (
+from haloforge.judge.api.importers import (
     ImportOptions,
     find_base_folder,
     find_source,
@@ -26,7 +26,7 @@ from haloforge.judge.importers import (
     name_source,
     read_source_rows,
 )
-from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
+from haloforge.judge.api.tasks import format_prompt_row, read_prompts
 
 IMAGE_SETS = tuple(name for name, data in SETS.items() if data.has_images)
 

@@ -8,8 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from haloforge.core.records import Task
-from haloforge.judge.answers.lexing import LEXED_LANGUAGES, mask_literals, parse_python
-from haloforge.judge.languages import MINED
+from haloforge.judge.api.answers import LEXED_LANGUAGES, MINED, mask_literals, parse_python
 
 MUTANT_COUNT = 12
 """How many mutants of a reference its tests are run on."""

@@ -23,8 +23,9 @@ from haloforge.core.records import Task, Turn
 from haloforge.data.hub import HubSource, fetch_file, fetch_files
 from haloforge.data.reasons import Reasons
 from haloforge.data.sets import SETS, DataSet
-from haloforge.judge.answers.extract import extract_code
-from haloforge.judge.importers import (
+from haloforge.judge.api.answers import extract_code
+from haloforge.judge.api.importers import (
+    EVALUATION_KEY,
     Row,
     find_source,
     is_conversation,
@@ -37,9 +38,7 @@ from haloforge.judge.importers import (
     read_source_rows,
     rebase_paths,
 )
-from haloforge.judge.kinds import get_subject
-from haloforge.judge.messages import format_messages
-from haloforge.judge.tasks.prompts import EVALUATION_KEY, add_solution, format_prompt_row, parse_prompt
+from haloforge.judge.api.tasks import add_solution, format_messages, format_prompt_row, get_subject, parse_prompt
 
 log = logging.getLogger("haloforge")
 

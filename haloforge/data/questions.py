@@ -10,12 +10,10 @@ from pathlib import Path
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
-from haloforge.judge.importers import import_spreadsheet, read_sheet_id
-from haloforge.judge.kinds.sql.databases import store_database
-from haloforge.judge.kinds.sql.prompting import choose_tables
-from haloforge.judge.kinds.sql.verifier import SqlVerifier
-from haloforge.judge.tasks.prompts import parse_prompt
-from haloforge.judge.verifiers.base import format_reasons
+from haloforge.judge.api.importers import import_spreadsheet, read_sheet_id
+from haloforge.judge.api.sql import SqlVerifier, choose_tables, store_database
+from haloforge.judge.api.tasks import parse_prompt
+from haloforge.judge.api.verifiers import format_reasons
 
 log = logging.getLogger("haloforge")
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 from haloforge.core.records import LineRepair
-from haloforge.judge.kinds.line_repair.verifier import remove_comments, split_tokens
+from haloforge.judge.api.repairs import remove_comments, split_tokens
 
 _KEYWORD = re.compile(
     "auto|break|case|char|const|continue|default|do|double|else|enum|extern|float|for|goto|if|inline|int|long|register"

@@ -13,9 +13,8 @@ from pathlib import Path
 
 from haloforge.data import geoquery, repairs, structured_regex
 from haloforge.data.hub import HubSource
-from haloforge.judge.answers.extract import extract_code
-from haloforge.judge.importers import Row, add_starter, find_mbpp_head, find_mbpp_split, image_sets
-from haloforge.judge.languages import LANGUAGES, get_title
+from haloforge.judge.api.answers import LANGUAGES, extract_code, get_title
+from haloforge.judge.api.importers import Row, add_starter, find_mbpp_head, find_mbpp_split, image_sets
 
 
 @dataclass(frozen=True, slots=True)

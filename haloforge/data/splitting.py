@@ -16,9 +16,8 @@ from haloforge.core.records import Task
 from haloforge.data.files import parse_for_grouping
 from haloforge.data.grouping import group_tasks, write_question
 from haloforge.data.overlap import assign_groups
-from haloforge.judge.importers import Row
-from haloforge.judge.kinds import get_family, get_kind
-from haloforge.judge.tasks.prompts import parse_task
+from haloforge.judge.api.importers import Row
+from haloforge.judge.api.tasks import get_family, get_kind, parse_task
 
 TRAINING = 0
 HELD_OUT = 1

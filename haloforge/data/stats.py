@@ -12,8 +12,8 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.data.files import extract_question
 from haloforge.data.likeness import group_near_duplicates
-from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.importers import (
+from haloforge.judge.api.answers import languages_of
+from haloforge.judge.api.importers import (
     FieldRecord,
     FieldReport,
     ImportOptions,
@@ -25,9 +25,7 @@ from haloforge.judge.importers import (
     parse_sft_row,
     read_all_rows,
 )
-from haloforge.judge.profiles import get_profile
-from haloforge.judge.tasks.prompts import add_solution, import_prompt
-from haloforge.judge.tasks.sft_rows import SftRow
+from haloforge.judge.api.tasks import SftRow, add_solution, get_profile, import_prompt
 
 
 def describe_file(path: Path, columns: Mapping[str, str] | None = None) -> Iterator[str]:

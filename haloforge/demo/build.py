@@ -25,7 +25,7 @@ from haloforge.demo.functions import format_tasks
 from haloforge.demo.kinds import TASK_KINDS
 from haloforge.demo.languages import C, Language
 from haloforge.engine.seeds import derive_seed
-from haloforge.judge.importers import read_sft_rows
+from haloforge.judge.api.importers import read_sft_rows
 from haloforge.migrations.demo import EARLIER_RECIPES
 from haloforge.model.checkpoint import is_model
 

@@ -17,7 +17,7 @@ from haloforge.core.files import format_json_line, write_shared_folder
 from haloforge.core.records import Task
 from haloforge.demo.function_kinds import HELD_OUT_KINDS, REPLAY_KINDS, TRAINED_KINDS, Kind
 from haloforge.engine.seeds import derive_seed
-from haloforge.judge.tasks.prompts import format_prompt_row
+from haloforge.judge.api.tasks import format_prompt_row
 
 FUNCTIONS_PREFIX = "builtin:functions/"
 TRAIN_FILE = "train.jsonl"

@@ -16,7 +16,7 @@ from typing import Any
 
 from haloforge.core.records import Case, Task
 from haloforge.demo.kinds import Inputs, TaskKind
-from haloforge.judge.profiles import C_DEMO
+from haloforge.judge.api.tasks import C_DEMO
 
 NAMES = ({"x": "n", "y": "m", "i": "i", "s": "s"}, {"x": "a", "y": "b", "i": "k", "s": "t"})
 """Alternative variable names for a program's inputs, counter and result. The first set is the most common."""

@@ -31,7 +31,7 @@ from haloforge.engine.launch import SOCKET_NAME_LENGTH, START_LIMIT_VARIABLE, bu
 from haloforge.engine.requests import RequestCodec
 from haloforge.engine.settings import EngineSettings
 from haloforge.engine.sync_check import ExactReport
-from haloforge.judge.images import open_image
+from haloforge.judge.api.tasks import open_image
 from haloforge.processes import sockets
 from haloforge.processes.tuning import pause_collector
 

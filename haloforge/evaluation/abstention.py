@@ -19,7 +19,7 @@ from haloforge.core.records import (
     VerifyResult,
     is_abstention,
 )
-from haloforge.judge.kinds import get_kind
+from haloforge.judge.api.tasks import get_kind
 
 
 def choose_floor(start_rewards: Iterable[float]) -> float:

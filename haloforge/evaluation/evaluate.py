@@ -21,7 +21,7 @@ from haloforge.evaluation.grading import Grader
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.sampling import Rollout, RolloutRunner
 from haloforge.generators.base import Generator
-from haloforge.judge.kinds import get_form
+from haloforge.judge.api.tasks import get_form
 from haloforge.progress.stages import ListenerGroup, ProgressListener, Stage
 
 log = logging.getLogger("haloforge")

@@ -11,10 +11,8 @@ from typing import Protocol
 from haloforge.config import RaftConfig
 from haloforge.core.records import Answer, Sample, Task, TrlCompletion, VerifyResult
 from haloforge.evaluation.verifier_settings import make_judge
-from haloforge.judge.judge import Judge
-from haloforge.judge.judging import MAX_FAULT_SHARE, FaultCounter
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.verdicts.cache import VerdictCache
+from haloforge.judge.api.tasks import get_kind
+from haloforge.judge.api.verdicts import MAX_FAULT_SHARE, FaultCounter, Judge, VerdictCache
 from haloforge.progress.busy_clock import BusyClock
 
 

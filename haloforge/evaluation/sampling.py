@@ -21,8 +21,8 @@ from haloforge.core.records import PAUSED, Sample, SampleRequest, Task, Verified
 from haloforge.evaluation.grading import Grader
 from haloforge.evaluation.rows import RolloutRows, count_verdict
 from haloforge.generators.base import Generator, NoAnswer
-from haloforge.judge.judging import FaultCounter, fill_slots
-from haloforge.judge.kinds import get_kind
+from haloforge.judge.api.tasks import get_kind
+from haloforge.judge.api.verdicts import FaultCounter, fill_slots
 from haloforge.progress.busy_clock import BusyClock
 from haloforge.progress.stages import Stage
 

@@ -9,7 +9,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
 
 from haloforge.core.records import COMPILED, PASSED, SCORED, UNDECIDED, Task, VerifiedSample
-from haloforge.judge.kinds import get_kind
+from haloforge.judge.api.tasks import get_kind
 from haloforge.stats.outcomes import Outcome, make_outcomes
 
 

@@ -9,12 +9,8 @@ from typing import Any
 from haloforge.config import RaftConfig, VerifierBlock
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Sample, TrlCompletion
-from haloforge.judge.judge import Judge
-from haloforge.judge.kinds.program.verifier import ProgramVerifier
-from haloforge.judge.verdicts import Fingerprints
-from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
-from haloforge.judge.verifiers import kind_of
-from haloforge.judge.verifiers.custom import names_users_own
+from haloforge.judge.api.verdicts import Fingerprints, Judge, VerdictCache, open_verdict_cache
+from haloforge.judge.api.verifiers import ProgramVerifier, kind_of, names_users_own
 from haloforge.model.rendering import load_tokenizer
 from haloforge.model.trl_form import decode_as_trl
 

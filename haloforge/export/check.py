@@ -25,7 +25,7 @@ from haloforge.generators.episodes import open_local_tools
 from haloforge.generators.runtimes import LlamaCppGenerator, OnnxGenerator
 from haloforge.generators.token_episodes import EpisodeGenerator
 from haloforge.jobs.preparation.lengths import check_lengths
-from haloforge.judge.kinds import get_form
+from haloforge.judge.api.tasks import get_form
 from haloforge.model.rendering import load_tokenizer, render_task
 from haloforge.model.vision import count_max_images
 from haloforge.progress.listeners import show_progress

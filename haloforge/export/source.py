@@ -23,8 +23,7 @@ from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.run_store import read_held_out
 from haloforge.jobs.preparation.tasks import read_tasks_for
 from haloforge.jobs.preparation.tools import offer_tools
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.tasks.prompts import finish_prompt, name_function
+from haloforge.judge.api.tasks import finish_prompt, get_kind, name_function
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_json_object
 from haloforge.model.project_form import apply_form, decide_form

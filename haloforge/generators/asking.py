@@ -17,10 +17,8 @@ from typing import Any
 from haloforge.config import RaftConfig
 from haloforge.core.gaps import Gap
 from haloforge.core.records import SampleRequest, Task
-from haloforge.judge.answers.extract import remove_thoughts
-from haloforge.judge.images import read_image
-from haloforge.judge.kinds import get_form, get_kind
-from haloforge.judge.messages import format_calls, format_server_messages
+from haloforge.judge.api.answers import remove_thoughts
+from haloforge.judge.api.tasks import format_calls, format_server_messages, get_form, get_kind, read_image
 from haloforge.model.infill_cutting import cut_middle
 from haloforge.model.plain_format import PLAIN_STOP
 from haloforge.model.rendering import build_conversation, format_plain_prompt

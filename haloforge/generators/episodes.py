@@ -18,12 +18,9 @@ from haloforge.config import RaftConfig
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ENVIRONMENT_LOST, TOO_MANY_CALLS, Episode, Task, ToolCall, Turn
-from haloforge.judge.importers import parse_calls
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.messages import format_messages
-from haloforge.judge.tools.definitions import ToolSettings
-from haloforge.judge.tools.results import MALFORMED, ToolResult, report_failure
-from haloforge.judge.tools.runner import Session, ToolRunner, Tools
+from haloforge.judge.api.importers import parse_calls
+from haloforge.judge.api.tasks import format_messages, get_kind
+from haloforge.judge.api.tools import MALFORMED, Session, ToolResult, ToolRunner, Tools, ToolSettings, report_failure
 from haloforge.model.tool_text import looks_like_call, read_json_calls, split_thought
 
 UNREAD_CALL = ToolCall("unknown", "{}")

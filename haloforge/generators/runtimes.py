@@ -17,8 +17,7 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import RunStopped
 from haloforge.core.records import Form, Sample, SampleRequest
 from haloforge.generators.base import make_sample
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.messages import format_messages
+from haloforge.judge.api.tasks import format_messages, get_kind
 from haloforge.model import rendering
 from haloforge.model.infill_cutting import cut_middle
 

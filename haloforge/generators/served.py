@@ -11,7 +11,7 @@ from haloforge.core.records import Sample, SampleRequest
 from haloforge.generators.asking import Asker
 from haloforge.generators.base import NoAnswer, make_sample
 from haloforge.generators.served_episodes import play_served_episode
-from haloforge.judge.tools.runner import Tools
+from haloforge.judge.api.tools import Tools
 from haloforge.model.server.replies import CUT_OFF, Reply
 from haloforge.progress.busy_clock import BusyClock
 

@@ -15,8 +15,8 @@ from typing import Any
 from haloforge.core.records import SampleRequest, ToolCall, Turn
 from haloforge.generators.asking import Asker
 from haloforge.generators.episodes import ModelTurn, Played, find_attempts_in_text, play_episode, read_attempt
-from haloforge.judge.messages import add_thought, format_messages, make_call_id
-from haloforge.judge.tools.runner import Tools
+from haloforge.judge.api.tasks import add_thought, format_messages, make_call_id
+from haloforge.judge.api.tools import Tools
 from haloforge.model.server.replies import CUT_OFF, EMPTY, TOO_LONG, Reply
 from haloforge.model.tool_text import split_thought
 

@@ -17,8 +17,8 @@ from haloforge.generators.episodes import (
     play_episode,
     read_attempt,
 )
-from haloforge.judge.messages import add_thought
-from haloforge.judge.tools.runner import Tools
+from haloforge.judge.api.tasks import add_thought
+from haloforge.judge.api.tools import Tools
 from haloforge.model import rendering
 from haloforge.model.tool_calls import CallParser
 from haloforge.model.tool_results import ResultEncoder

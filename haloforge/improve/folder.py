@@ -20,7 +20,7 @@ from haloforge.core.ownership import is_json_with
 from haloforge.core.sealing import seal_secrets
 from haloforge.core.strict_yaml import format_yaml
 from haloforge.improve import defaults
-from haloforge.judge.importers import list_source_files, read_source_rows
+from haloforge.judge.api.importers import list_source_files, read_source_rows
 from haloforge.model.metadata import read_json_object
 from haloforge.run.folders.run import RunFolder
 

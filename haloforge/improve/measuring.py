@@ -33,8 +33,8 @@ from haloforge.improve.job import Job
 from haloforge.improve.steps import EXPORT_STEP, allow_failure
 from haloforge.jobs.preparation.general import with_builtin_verifier
 from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks, read_tasks_for
-from haloforge.judge.code_digest import digest_verifier_code
-from haloforge.judge.kinds import get_kind
+from haloforge.judge.api.provenance import digest_verifier_code
+from haloforge.judge.api.tasks import get_kind
 from haloforge.progress.terminal import show, summarise_error
 from haloforge.run.folders.run import EVALUATION_FILES, RunFolder
 from haloforge.run.folders.statistics import Checkpoint, get_provenance

@@ -30,17 +30,17 @@ from haloforge.improve.job import Job
 from haloforge.improve.steps import OUT_OF_TIME, StepFailed
 from haloforge.jobs.preparation.raft import check_run
 from haloforge.jobs.preparation.split import MIN_VALIDATION, TEST_SHARE, VALIDATION_SHARE
-from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.importers import (
+from haloforge.judge.api.answers import languages_of
+from haloforge.judge.api.importers import (
     fetch_if_on_hub,
     find_base_folder,
     has_only_data,
     list_source_files,
     read_all_rows,
 )
-from haloforge.judge.kinds.project.request import parse_variables
-from haloforge.judge.kinds.sql.databases import find_snapshot, store_database
-from haloforge.judge.tasks.prompts import write_prompts
+from haloforge.judge.api.projects import parse_variables
+from haloforge.judge.api.sql import find_snapshot, store_database
+from haloforge.judge.api.tasks import write_prompts
 from haloforge.progress.listeners import work_with_progress
 from haloforge.progress.terminal import show
 from haloforge.run.loop.held_out import MIN_TASKS as UNCUT_TEST_TASKS

@@ -22,7 +22,7 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.launch import read_launch
 from haloforge.core.sealing import seal_secrets
-from haloforge.judge.importers import unpin_if_outdated
+from haloforge.judge.api.importers import unpin_if_outdated
 from haloforge.run.folders.output import PYTHON_SOURCE, STORED_SOURCE, OtherTasks, OutputFolder
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.status import list_deadline_options

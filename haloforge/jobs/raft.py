@@ -21,7 +21,7 @@ from haloforge.core.files import stop_on_disk_error
 from haloforge.core.launch import format_command, read_launch
 from haloforge.jobs.onward import list_set_keys, suggest_going_on, warn_of_newer_rows
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
-from haloforge.judge.provenance import Changes
+from haloforge.judge.api.provenance import Changes
 from haloforge.progress.listeners import LOG_FILE, log_to_file
 from haloforge.progress.start_limit import CHECKING, LOADING, limit_start
 from haloforge.progress.terminal import render, show
@@ -260,7 +260,7 @@ def _require_same_run(folder: RunFolder, config: RaftConfig, prepared: PreparedR
     """Raises BadInput, with the differences, if the stored run has other settings, tasks or starting weights."""
     from haloforge.jobs.preparation.initial_tasks import InitialTasks
     from haloforge.jobs.preparation.tasks import SCHEMAS_KEY
-    from haloforge.judge.verifiers.reward_digest import is_same_python_object
+    from haloforge.judge.api.provenance import is_same_python_object
 
     stored_identity = folder.statistics["run"]["identity"]
     prepared.start.renew_digest(stored_identity)

@@ -7,8 +7,7 @@ from itertools import accumulate, pairwise
 from typing import NamedTuple
 
 from haloforge.core.gaps import Gap
-from haloforge.judge.answers.lexing import mask_literals, measure_nesting, measure_statements
-from haloforge.judge.answers.parsing import count_statements
+from haloforge.judge.api.answers import count_statements, mask_literals, measure_nesting, measure_statements
 
 _CONTINUATION = re.compile(r"\s*(?:(?:else|elif|except|finally|catch)\b|[{.?:]|&&|\|\|)")
 """Matches a line that continues the previous statement at the same indentation, such as `else:` or `.map(f)`."""

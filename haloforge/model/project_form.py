@@ -13,7 +13,7 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import write_text
 from haloforge.core.records import ProjectForm, Task
-from haloforge.judge.kinds import get_kind
+from haloforge.judge.api.tasks import get_kind
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.metadata import read_model_record
 

@@ -33,7 +33,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.gaps import find_gap
 from haloforge.core.records import NO_TOOL_USE, Form, Task, ToolCall, ToolUse, Turn
-from haloforge.judge.messages import add_call_ids, format_messages, format_server_messages
+from haloforge.judge.api.tasks import add_call_ids, format_messages, format_server_messages
 from haloforge.model.infill import find_infill_format, find_infill_tokens, list_middle_ends
 from haloforge.model.metadata import read_config, read_json_object
 from haloforge.model.plain_format import PLAIN_STOP, PLAIN_TEMPLATE, PLAIN_TURNS, is_plain

@@ -17,7 +17,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.records import ImageFile, Seen, Task
-from haloforge.judge.images import open_image, read_image_size
+from haloforge.judge.api.tasks import open_image, read_image_size
 from haloforge.model.metadata import read_config
 
 MODELS_WITHOUT_TORCHVISION = {"idefics3", "smolvlm", "paligemma", "blip-2", "phi3_v", "molmo", "ovis", "keye"}

@@ -62,8 +62,8 @@ def judge_pasted(answer: str, language: str = "", tests: str = "", stdin: str = 
 
     A run's verifier settings are not used: they can name code to import, and a folder may be somebody else's.
     """
-    from haloforge.judge.judge import get_judge
-    from haloforge.judge.tasks.answers import make_answer
+    from haloforge.judge.api.tasks import make_answer
+    from haloforge.judge.api.verdicts import get_judge
 
     if not answer.strip():
         raise BadInput("the answer is empty; paste a program, or a model's whole answer")

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from string import Template
 
-from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.api.answers import LANGUAGES
 from haloforge.page.watched import WatchedRun
 
 STATIC = Path(__file__).parent / "static"

@@ -8,8 +8,7 @@ import re
 from collections.abc import Iterator
 
 from haloforge.hardware.devices import read_kernel_file
-from haloforge.judge import sandbox
-from haloforge.judge.sandbox import kernel
+from haloforge.judge.api.machine import kernel, sandbox
 
 CAP_SYS_ADMIN = 1 << 21
 _EVERYWHERE = (

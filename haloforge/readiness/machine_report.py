@@ -23,7 +23,7 @@ from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.escapes import format_json
 from haloforge.core.files import write_text
 from haloforge.hardware.measuring import measure_hardware
-from haloforge.judge import sandbox
+from haloforge.judge.api.machine import sandbox
 from haloforge.progress.terminal import show
 from haloforge.readiness import format_checks, hardware, on_device, placement_trial, software
 from haloforge.readiness.machine import Machine

@@ -15,7 +15,7 @@ from haloforge.core.errors import MissingTool, RunStopped
 from haloforge.core.paths import BUILTIN_PREFIX
 from haloforge.hardware.needs import PromptSizes
 from haloforge.jobs import raft
-from haloforge.judge import sandbox
+from haloforge.judge.api.machine import sandbox
 from haloforge.progress.terminal import cancel_on_sigterm
 from haloforge.readiness import software
 from haloforge.readiness.installing import explain_exit, run_python
@@ -83,7 +83,7 @@ def import_packages() -> str:
 
 def judge_programs() -> list[str]:
     """Verify a correct and an incorrect program in each language whose compiler is installed."""
-    from haloforge.judge.verifiers.self_test import run_self_test
+    from haloforge.judge.api.machine import run_self_test
 
     _, results = run_self_test(["execution"])
     failed = [test for test in results if test.works is False]

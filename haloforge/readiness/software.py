@@ -153,8 +153,8 @@ def _name_build(build: str | None) -> str:
 
 def check_compilers() -> Iterator[Check]:
     """Check which languages can be judged here."""
-    from haloforge.judge.verifiers.auto import MultiLanguageVerifier
-    from haloforge.judge.verifiers.toolchain import has_tool, suggest_installation
+    from haloforge.judge.api.machine import has_tool, suggest_installation
+    from haloforge.judge.api.verifiers import MultiLanguageVerifier
 
     missing_tools = {}
     for language, row in MultiLanguageVerifier().rows.items():

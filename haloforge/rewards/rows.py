@@ -8,11 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.records import Task
-from haloforge.judge.importers import Row, find_source
-from haloforge.judge.messages import format_messages
-from haloforge.judge.tasks.hints import add_language_hint
-from haloforge.judge.tasks.prompts import format_prompt_row, read_prompts
-from haloforge.judge.verifiers.registry import drop_unusable
+from haloforge.judge.api.importers import Row, find_source
+from haloforge.judge.api.tasks import add_language_hint, format_messages, format_prompt_row, read_prompts
+from haloforge.judge.api.verifiers import drop_unusable
 
 Sources = str | Path | Sequence[str | Path]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from haloforge.core.records import CPU_S
-from haloforge.judge import sandbox
-from haloforge.judge.verifiers import Verifier
+from haloforge.judge.api.machine import sandbox
+from haloforge.judge.api.verifiers import Verifier
 
 
 def run_in_sandbox(

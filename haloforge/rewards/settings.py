@@ -12,7 +12,7 @@ from typing import Any
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.records import COMPILED, PASSED, STATUSES, UNDECIDED, VerifyResult
-from haloforge.judge.judge import Judge, get_judge
+from haloforge.judge.api.verdicts import Judge, get_judge
 
 _log = logging.getLogger(__name__)
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from haloforge.config import RaftBlock
 from haloforge.core.records import ENVIRONMENT_LOST, SCORED, TOO_MANY_CALLS, UNDECIDED, Sample, Task, VerifiedSample
 from haloforge.evaluation.verified import find_good, group_by_prompt, select_decided
-from haloforge.judge.answers.turns import remove_thoughts, shows_thought
+from haloforge.judge.api.answers import remove_thoughts, shows_thought
 from haloforge.run.reports import skip_reasons
 from haloforge.run.stock_programs import find_stock_programs
 

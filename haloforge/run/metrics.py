@@ -27,7 +27,7 @@ from haloforge.evaluation.verified import (
     is_solved_leniently,
     select_decided,
 )
-from haloforge.judge.kinds import get_kind
+from haloforge.judge.api.tasks import get_kind
 from haloforge.run.folders.statistics import REWARD, CycleEntry, EpisodeFigures, Evaluation
 from haloforge.stats.interval import estimate_mean
 

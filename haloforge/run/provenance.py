@@ -11,14 +11,17 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import Task
 from haloforge.core.sealing import seal_secrets
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
-from haloforge.judge.code_digest import digest_tools_code
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.provenance import Changes, Provenance, digest_values
-from haloforge.judge.tasks.prompts import format_placeless_row
-from haloforge.judge.tools import built_in
-from haloforge.judge.verifiers.describing import describe_judging
-from haloforge.judge.verifiers.installed import stamp_python_packages
-from haloforge.judge.verifiers.reward_digest import digest_users_code
+from haloforge.judge.api.provenance import (
+    Changes,
+    Provenance,
+    describe_judging,
+    digest_tools_code,
+    digest_users_code,
+    digest_values,
+    stamp_python_packages,
+)
+from haloforge.judge.api.tasks import format_placeless_row, get_kind
+from haloforge.judge.api.tools import built_in
 
 
 def describe_measurement(

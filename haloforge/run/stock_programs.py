@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
 from haloforge.core.records import COMPILED, Task, VerifiedSample
-from haloforge.judge.answers.lexing import LEXED_LANGUAGES, mask_literals
+from haloforge.judge.api.answers import LEXED_LANGUAGES, mask_literals
 from haloforge.run.reports import skip_reasons
 
 _FILLER = "\0"

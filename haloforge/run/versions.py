@@ -7,7 +7,7 @@ from contextlib import suppress
 from importlib import metadata
 
 from haloforge import __version__
-from haloforge.judge.code_digest import digest_code
+from haloforge.judge.api.provenance import digest_code
 
 RECORDED_PACKAGES = (
     "ray",

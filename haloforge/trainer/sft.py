@@ -19,7 +19,7 @@ from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_disk_error
 from haloforge.core.records import TrainingExample
-from haloforge.judge.tasks.sft_rows import SftRow
+from haloforge.judge.api.tasks import SftRow
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.metadata import read_context_length
 from haloforge.model.rendering import load_tokenizer, render_example, render_text

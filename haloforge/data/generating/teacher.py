@@ -38,12 +38,18 @@ from haloforge.evaluation.grading import Grader, LocalVerifier
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.sampling import RolloutRunner
 from haloforge.generators.base import NoAnswer, make_sample
-from haloforge.judge.answers.extract import extract_code
-from haloforge.judge.judge import Judge
-from haloforge.judge.kinds import get_family, get_form, get_kind, get_subject
-from haloforge.judge.kinds.record import Layout
-from haloforge.judge.messages import format_messages
-from haloforge.judge.tasks.prompts import EVALUATION_KEY, finish_prompt
+from haloforge.judge.api.answers import extract_code
+from haloforge.judge.api.importers import EVALUATION_KEY
+from haloforge.judge.api.tasks import (
+    Layout,
+    finish_prompt,
+    format_messages,
+    get_family,
+    get_form,
+    get_kind,
+    get_subject,
+)
+from haloforge.judge.api.verdicts import Judge
 from haloforge.migrations.teacher import warn_of_told_answers
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage

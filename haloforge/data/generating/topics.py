@@ -12,7 +12,7 @@ from pathlib import Path
 from haloforge.core.errors import BadInput
 from haloforge.core.strict_yaml import parse_yaml
 from haloforge.core.texts import read_text
-from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.api.answers import parse_language
 
 
 @dataclass(frozen=True)

@@ -34,14 +34,19 @@ from haloforge.data.mining.summary import describe_mining
 from haloforge.data.mining.syntax import Function
 from haloforge.data.mining.trials import Refusal, Trials
 from haloforge.data.sets import offer_sets
-from haloforge.judge import sandbox
-from haloforge.judge.kinds.project.request import Options
-from haloforge.judge.kinds.project.stored import Part, Project
-from haloforge.judge.kinds.project.suites import IDLE_PER_WORKER, SuitePool, find_suite
-from haloforge.judge.kinds.project.suites.base import Suite
-from haloforge.judge.kinds.project.suites.compiled import CompiledSuite
-from haloforge.judge.kinds.project.verifier import ProjectVerifier
-from haloforge.judge.verifiers import Verifier, get_verifier
+from haloforge.judge.api.machine import sandbox
+from haloforge.judge.api.projects import (
+    IDLE_PER_WORKER,
+    CompiledSuite,
+    Options,
+    Part,
+    Project,
+    ProjectVerifier,
+    Suite,
+    SuitePool,
+    find_suite,
+)
+from haloforge.judge.api.verifiers import Verifier, get_verifier
 from haloforge.progress.stages import ListenerGroup, Stage
 
 __all__ = ["Options", "mine_project"]

@@ -12,7 +12,7 @@ from tree_sitter import Node
 
 from haloforge.data.mining.mutating import CALLS, Mutation, list_stub_functions, list_stub_spots
 from haloforge.data.mining.syntax import Function, SourceFile, read_field, read_node, walk
-from haloforge.judge.languages import MINED
+from haloforge.judge.api.answers import MINED
 
 _EXAMPLE_MARKS = re.compile(r"^\s*(?:>>>|\.\.\.|//+|\*)?\s*|(?<=assert_eq)!|(?<=assert)!", re.M)
 """Without these, a doctest, an example in a comment and Rust's assertions parse as plain statements."""

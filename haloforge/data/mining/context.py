@@ -8,8 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from haloforge.data.mining.syntax import Declaration, Function, SourceFile
-from haloforge.judge.answers.lexing import find_identifiers, mask_literals
-from haloforge.judge.languages import MINED
+from haloforge.judge.api.answers import MINED, find_identifiers, mask_literals
 
 MAX_TEST_LINES = 24
 MAX_TYPES_PER_FIELD = 2

@@ -18,9 +18,8 @@ from haloforge.data.mining.cheats import list_cheats, write_table
 from haloforge.data.mining.mutating import Mutation, garble_unshown_texts
 from haloforge.data.mining.prompts import fence_code
 from haloforge.data.mining.syntax import MAX_SPOT_LINES, Function, SourceFile
-from haloforge.judge.answers.lexing import is_copied, parse_python
-from haloforge.judge.kinds.project.placing import Refused, place_answer
-from haloforge.judge.kinds.project.stored import read_project
+from haloforge.judge.api.answers import is_copied, parse_python
+from haloforge.judge.api.projects import Refused, place_answer, read_project
 
 ACCEPTS_CHEAT = "places where the tests accept code that does nothing, or a constant"
 ACCEPTS_TABLE = "places where the tests accept the values that the prompt shows"

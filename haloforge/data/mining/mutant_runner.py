@@ -14,16 +14,16 @@ from haloforge.data.mining.prompts import MIN_REJECTING_TESTS
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.switches import MUTANT_VARIABLE, Switches
 from haloforge.data.mining.syntax import Function, SourceFile
-from haloforge.judge.kinds.project.placing import replace_lines
-from haloforge.judge.kinds.project.suites.base import (
+from haloforge.judge.api.projects import (
+    CompiledSuite,
     Edit,
+    FileSuite,
     Suite,
     SuiteRun,
     TimeLimit,
     compute_time_limit,
+    replace_lines,
 )
-from haloforge.judge.kinds.project.suites.by_file import FileSuite
-from haloforge.judge.kinds.project.suites.compiled import CompiledSuite
 
 MAX_TRIAL_TESTS = 20
 """The most tests that a trial runs on a mutant. A full verdict runs all tests that reach the place."""

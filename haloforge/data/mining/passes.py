@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from haloforge.core.files import RowFile
-from haloforge.judge.kinds.project.suites.base import Suite
+from haloforge.judge.api.projects import Suite
 
 FIRST_JOB_TESTS = 25
 JOB_S = 5.0

@@ -18,25 +18,26 @@ from haloforge.data.mining.recording import Recording, record_part
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.trials import Trials
 from haloforge.data.sets import offer_sets
-from haloforge.judge import sandbox
-from haloforge.judge.answers.detect import parse_language
-from haloforge.judge.kinds.project import layout
-from haloforge.judge.kinds.project.files import list_project_files
-from haloforge.judge.kinds.project.keys import STAND_INS_NOTE, StandIns
-from haloforge.judge.kinds.project.layout import list_members
-from haloforge.judge.kinds.project.request import Options, Request
-from haloforge.judge.kinds.project.stored import (
+from haloforge.judge.api.answers import LANGUAGES, MINED, get_title, list_family, parse_language
+from haloforge.judge.api.machine import sandbox
+from haloforge.judge.api.projects import (
+    STAND_INS_NOTE,
+    Options,
     Part,
     Project,
+    Request,
+    StandIns,
+    SuiteBroken,
+    SuitePool,
     compute_digest,
+    layout,
+    list_members,
+    list_project_files,
     parse_part,
     read_files,
     read_versions,
 )
-from haloforge.judge.kinds.project.suites import SuitePool
-from haloforge.judge.kinds.project.suites.base import SuiteBroken
-from haloforge.judge.languages import LANGUAGES, MINED, get_title, list_family
-from haloforge.judge.languages.python.project import environment as python
+from haloforge.judge.api.projects import environment as python
 from haloforge.progress.stages import ListenerGroup, Stage
 
 _TITLES = ", ".join(map(get_title, MINED))

@@ -10,8 +10,7 @@ from textwrap import dedent, indent
 from haloforge.data.mining.context import Context
 from haloforge.data.mining.kinds import Candidate
 from haloforge.data.mining.syntax import Declaration, Function, SourceFile
-from haloforge.judge.answers.lexing import find_closing_bracket, mask_literals
-from haloforge.judge.languages import get_title
+from haloforge.judge.api.answers import find_closing_bracket, get_title, mask_literals
 
 CHARACTERS_PER_TOKEN = 3
 """A low estimate, so that the budget holds for the tokenizers of small models too."""

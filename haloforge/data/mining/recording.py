@@ -20,12 +20,23 @@ from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.switches import REACHED_VARIABLE, Switches
 from haloforge.data.mining.syntax import Function
 from haloforge.data.reasons import Reasons
-from haloforge.judge.kinds.project.stored import Part
-from haloforge.judge.kinds.project.suites.base import SKIPPED, Recorded, Suite, SuiteBroken, TimeLimit
-from haloforge.judge.kinds.project.suites.by_file import REACHED, FileSuite, TestResult
-from haloforge.judge.kinds.project.suites.compiled import CompiledSuite
-from haloforge.judge.languages.python.project.inside import HANGS
-from haloforge.judge.languages.python.project.suite import TESTS_PER_JOB, WHOLE_COMMAND, Event, PythonSuite
+from haloforge.judge.api.projects import (
+    HANGS,
+    REACHED,
+    SKIPPED,
+    TESTS_PER_JOB,
+    WHOLE_COMMAND,
+    CompiledSuite,
+    Event,
+    FileSuite,
+    Part,
+    PythonSuite,
+    Recorded,
+    Suite,
+    SuiteBroken,
+    TestResult,
+    TimeLimit,
+)
 from haloforge.progress.stages import Stage
 
 _NEEDS_SERVER = re.compile(

@@ -10,9 +10,7 @@ from posixpath import relpath
 from haloforge.data.mining.context import Context
 from haloforge.data.mining.prompts import PromptWriter
 from haloforge.data.mining.syntax import Function, SourceFile
-from haloforge.judge.kinds.project import layout
-from haloforge.judge.kinds.project.request import Request
-from haloforge.judge.kinds.project.stored import Part, Project
+from haloforge.judge.api.projects import Part, Project, Request, layout
 
 log = logging.getLogger("haloforge")
 

@@ -10,9 +10,7 @@ from typing import Any
 from haloforge.core.paths import format_path
 from haloforge.data.mining.output import Output, read_reasons
 from haloforge.data.mining.preparing import name_part
-from haloforge.judge.kinds.project.keys import STAND_INS_NOTE
-from haloforge.judge.kinds.project.stored import Part, Project
-from haloforge.judge.kinds.project.verifier import TRUST
+from haloforge.judge.api.projects import STAND_INS_NOTE, TRUST, Part, Project
 
 MAX_LISTED_PATHS = 8
 

@@ -14,8 +14,7 @@ from typing import NamedTuple
 
 from haloforge.data.mining.mutating import Mutation
 from haloforge.data.mining.syntax import Function, SourceFile, read_field
-from haloforge.judge.kinds.project.suites.compiled import CompiledSuite
-from haloforge.judge.languages.go.imports import mend_imports
+from haloforge.judge.api.projects import CompiledSuite, mend_imports
 
 MUTANT_VARIABLE = "HALOFORGE_WRONG"
 REACHED_VARIABLE = "HALOFORGE_REACHED"

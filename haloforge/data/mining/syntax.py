@@ -14,8 +14,7 @@ from textwrap import dedent
 
 from tree_sitter import Node, Parser
 
-from haloforge.judge.answers.parsing import load_grammar
-from haloforge.judge.languages import MINED
+from haloforge.judge.api.answers import MINED, load_grammar
 
 MAX_SPOT_LINES = 8
 MAX_DECLARATION_LINES = 14

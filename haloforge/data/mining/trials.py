@@ -18,15 +18,15 @@ from haloforge.data.mining.mutating import Mutation, garble_unshown_texts, list_
 from haloforge.data.mining.prompts import MIN_REJECTING_TESTS
 from haloforge.data.mining.sources import Sources
 from haloforge.data.mining.syntax import Function
-from haloforge.judge.kinds.project.keys import STAND_INS_NOTE
-from haloforge.judge.kinds.project.placing import place_answer
-from haloforge.judge.kinds.project.suites.base import (
+from haloforge.judge.api.projects import (
+    STAND_INS_NOTE,
+    TRUST,
+    CompiledSuite,
+    FileSuite,
     Suite,
     SuiteBroken,
+    place_answer,
 )
-from haloforge.judge.kinds.project.suites.by_file import FileSuite
-from haloforge.judge.kinds.project.suites.compiled import CompiledSuite
-from haloforge.judge.kinds.project.verifier import TRUST
 
 MAX_COMPILED_LINES = 120
 """The length limit of a Rust or Go function, because each mutant is a copy of it."""

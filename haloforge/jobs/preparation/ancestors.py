@@ -11,7 +11,7 @@ from haloforge.core.records import Task
 from haloforge.data.history import HISTORY_FILE, TaskHistory
 from haloforge.jobs.preparation.sft_rows import dump_rows, import_rows
 from haloforge.jobs.preparation.tasks import read_tasks
-from haloforge.judge.importers import FieldReport
+from haloforge.judge.api.importers import FieldReport
 from haloforge.migrations.history import Importers, recover_history
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders import layouts

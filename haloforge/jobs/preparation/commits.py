@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from haloforge import config as schema
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core import paths
-from haloforge.judge.importers import pin_commit
+from haloforge.judge.api.importers import pin_commit
 from haloforge.run.folders.output import OutputFolder
 
 _Config = TypeVar("_Config", RaftConfig, SftConfig)

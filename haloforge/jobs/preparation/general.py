@@ -12,7 +12,7 @@ from haloforge.core.errors import MissingTool
 from haloforge.core.records import Task
 from haloforge.demo import functions
 from haloforge.evaluation.verifier_settings import make_judge
-from haloforge.judge.tasks.prompts import name_function
+from haloforge.judge.api.tasks import name_function
 from haloforge.model.metadata import read_context_length
 from haloforge.run.loop.forgetting import GeneralTasks
 

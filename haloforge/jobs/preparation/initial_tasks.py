@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from haloforge.core.records import Task
-from haloforge.judge.kinds import get_family
-from haloforge.judge.kinds.sql.prompting import SCHEMA_HEAD
+from haloforge.judge.api.sql import SCHEMA_HEAD
+from haloforge.judge.api.tasks import get_family
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 

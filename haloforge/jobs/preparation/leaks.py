@@ -13,7 +13,7 @@ from haloforge.data.grouping import group_tasks, join_turns, write_question
 from haloforge.data.likeness import normalise_text
 from haloforge.data.overlap import find_leaks
 from haloforge.data.splitting import ShownCode
-from haloforge.judge.tasks.sft_rows import SftRow
+from haloforge.judge.api.tasks import SftRow
 
 log = logging.getLogger("haloforge")
 

@@ -10,9 +10,9 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import INFRA_ERROR, Answer, Task
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.tools import try_episode
-from haloforge.judge.judge import Judge
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.verifiers.custom import names_users_own
+from haloforge.judge.api.tasks import get_kind
+from haloforge.judge.api.verdicts import Judge
+from haloforge.judge.api.verifiers import names_users_own
 
 log = logging.getLogger("haloforge")
 

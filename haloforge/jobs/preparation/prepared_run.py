@@ -21,10 +21,9 @@ from haloforge.jobs.preparation.split import separate_validation
 from haloforge.jobs.preparation.tasks import (
     digest_schemas,
 )
-from haloforge.judge.importers import FieldReport
-from haloforge.judge.provenance import Changes, Provenance
-from haloforge.judge.tasks.prompts import format_placeless_row
-from haloforge.judge.tasks.sft_rows import SftRow
+from haloforge.judge.api.importers import FieldReport
+from haloforge.judge.api.provenance import Changes, Provenance
+from haloforge.judge.api.tasks import SftRow, format_placeless_row
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import Split, make_split

@@ -9,9 +9,8 @@ from textwrap import shorten
 
 from haloforge.core.records import Task
 from haloforge.hardware.needs import UNKNOWN_PROMPTS, PromptSizes
-from haloforge.judge.answers.assemble import find_entry_points
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.tasks.hints import join_visible_text
+from haloforge.judge.api.answers import find_entry_points
+from haloforge.judge.api.tasks import get_kind, join_visible_text
 
 MAX_SHOWN_CHARACTERS = 2000
 """A prompt that is longer than this is shown by its beginning and its end."""

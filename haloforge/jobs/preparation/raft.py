@@ -45,16 +45,17 @@ from haloforge.jobs.preparation.tasks import (
 )
 from haloforge.jobs.preparation.tools import offer_tools, require_tool_format, use_environment_reward
 from haloforge.jobs.preparation.unfit_tasks import Earlier, drop_unfit_tasks
-from haloforge.judge.importers import FieldReport
-from haloforge.judge.kinds import get_form, get_kind
-from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.hints import add_language_hint
-from haloforge.judge.tasks.prompts import finish_prompt, name_function
-from haloforge.judge.tasks.sft_rows import SftRow
-from haloforge.judge.verifiers import check_ready, get_verifier
-from haloforge.judge.verifiers.base import format_reasons
-from haloforge.judge.verifiers.custom import is_custom
-from haloforge.judge.verifiers.registry import find_refused
+from haloforge.judge.api.importers import FieldReport
+from haloforge.judge.api.tasks import (
+    BadRows,
+    SftRow,
+    add_language_hint,
+    finish_prompt,
+    get_form,
+    get_kind,
+    name_function,
+)
+from haloforge.judge.api.verifiers import check_ready, find_refused, format_reasons, get_verifier, is_custom
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.project_form import apply_form, decide_form, set_form
 from haloforge.model.prompt_format import read_prompt_format

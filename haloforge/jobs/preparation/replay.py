@@ -11,8 +11,8 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task, TrainingExample
 from haloforge.jobs.preparation.leaks import drop_leaked_rows
-from haloforge.judge.importers import find_source, read_sft_rows
-from haloforge.judge.tasks.sft_rows import SftRow
+from haloforge.judge.api.importers import find_source, read_sft_rows
+from haloforge.judge.api.tasks import SftRow
 from haloforge.model.rendering import load_tokenizer
 from haloforge.trainer.sft import make_examples
 

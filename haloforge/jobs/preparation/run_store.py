@@ -18,10 +18,8 @@ from haloforge.jobs.preparation.initial_tasks import InitialTasks
 from haloforge.jobs.preparation.references import TeacherAnswer
 from haloforge.jobs.preparation.split import add_test_set, separate_validation
 from haloforge.jobs.preparation.tasks import name_held_out_files, read_all_tasks, restore_ids
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.tasks.rows import read_row, write_row
-from haloforge.judge.tasks.sft_rows import SftRow
-from haloforge.judge.verifiers.registry import choose_unread
+from haloforge.judge.api.tasks import SftRow, get_kind, read_row, write_row
+from haloforge.judge.api.verifiers import choose_unread
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.task_store import STORE_FILE, Row, Source, digest_source, read_store, write_store
 

@@ -29,8 +29,8 @@ from haloforge.jobs.preparation.sft_rows import (
 )
 from haloforge.jobs.preparation.sft_split import RowSplit, draw_named_split, draw_plain_split, draw_row_split
 from haloforge.jobs.preparation.start import require_method, warn_of_limits
-from haloforge.judge.importers import FieldReport
-from haloforge.judge.tasks.sft_rows import SftRow
+from haloforge.judge.api.importers import FieldReport
+from haloforge.judge.api.tasks import SftRow
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_context_length
 from haloforge.model.project_form import decide_form

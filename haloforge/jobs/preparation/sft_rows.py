@@ -13,8 +13,8 @@ from pydantic import TypeAdapter
 
 from haloforge.config import SftConfig
 from haloforge.config.blocks import Sources, format_sources, list_sources
-from haloforge.judge.importers import FieldReport, find_source, find_validation_split, read_sft_rows
-from haloforge.judge.tasks.sft_rows import SftRow
+from haloforge.judge.api.importers import FieldReport, find_source, find_validation_split, read_sft_rows
+from haloforge.judge.api.tasks import SftRow
 from haloforge.migrations.sft import recognise_rows
 from haloforge.run.folders.task_store import Row, Source, digest_source
 

@@ -13,7 +13,7 @@ from haloforge.core.errors import BadInput
 from haloforge.data.history import TaskHistory, convert_row
 from haloforge.data.lineage import inherit_roles
 from haloforge.jobs.preparation.split import count_new_held_out
-from haloforge.judge.tasks.sft_rows import SftRow
+from haloforge.judge.api.tasks import SftRow
 from haloforge.trainer.sft import shuffle_families, split_rows
 
 log = logging.getLogger("haloforge")

@@ -19,7 +19,7 @@ from haloforge.data.lineage import InheritedRole, inherit_roles
 from haloforge.data.overlap import assign_groups
 from haloforge.data.splitting import LEFT_OUT, SURPLUS, split_mined_tasks
 from haloforge.jobs.preparation.leaks import drop_leaks, find_shown_tasks, find_tasks_like_examples
-from haloforge.judge.kinds import get_family
+from haloforge.judge.api.tasks import get_family
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Split, make_split
 

@@ -13,12 +13,9 @@ from haloforge.core.escapes import quote_text
 from haloforge.core.records import Episode, Task
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.generators.episodes import build_tool_settings
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.tools import environment_reward
-from haloforge.judge.tools.built_in import BuiltInTools
-from haloforge.judge.tools.definitions import UsersTools
-from haloforge.judge.tools.runner import ToolRunner
-from haloforge.judge.verifiers.registry import choose_unread
+from haloforge.judge.api.tasks import get_kind
+from haloforge.judge.api.tools import BuiltInTools, ToolRunner, UsersTools, environment_reward
+from haloforge.judge.api.verifiers import choose_unread
 from haloforge.model.rendering import shows_schemas
 from haloforge.model.tool_calls import CallParser
 from haloforge.model.tool_results import ResultEncoder

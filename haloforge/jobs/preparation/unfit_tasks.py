@@ -10,9 +10,7 @@ from haloforge.config import RaftConfig
 from haloforge.config.blocks import format_sources
 from haloforge.core.records import Task
 from haloforge.jobs.preparation.leaks import drop_benchmark_tasks, drop_leaks, find_distant_relatives
-from haloforge.judge.verifiers.base import format_reasons
-from haloforge.judge.verifiers.custom import is_custom
-from haloforge.judge.verifiers.registry import drop_unusable, find_unusable
+from haloforge.judge.api.verifiers import drop_unusable, find_unusable, format_reasons, is_custom
 from haloforge.run.folders.statistics import RunRecord
 
 log = logging.getLogger("haloforge")

@@ -14,12 +14,9 @@ from haloforge.demo.folder import DemoStart
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.prepared_run import PreparedRun
 from haloforge.jobs.preparation.prompt_language import describe_unnamed_functions
-from haloforge.judge.answers.detect import languages_of
-from haloforge.judge.kinds import get_kind
-from haloforge.judge.kinds.program.verifier import ProgramVerifier
-from haloforge.judge.verifiers import kind_of
-from haloforge.judge.verifiers.arguments import list_parameters
-from haloforge.judge.verifiers.custom import is_custom
+from haloforge.judge.api.answers import languages_of
+from haloforge.judge.api.tasks import get_kind
+from haloforge.judge.api.verifiers import ProgramVerifier, is_custom, kind_of, list_parameters
 from haloforge.run.objectives import find_objective
 from haloforge.run.reports.advice import FEW_HELD_OUT, FEW_VALIDATION, explain_few_held_out, explain_few_validation
 

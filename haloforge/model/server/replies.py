@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from haloforge.judge.answers.turns import shows_thought
-from haloforge.judge.messages import THOUGHT_FIELDS
+from haloforge.judge.api.answers import shows_thought
+from haloforge.judge.api.tasks import THOUGHT_FIELDS
 
 CUT_OFF = "the reply was cut off"
 REFUSED = "the service refused to answer"

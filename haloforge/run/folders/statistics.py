@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Any, Literal, NamedTuple, NotRequired, Required, TypedDict
 
 from haloforge import migrations
-from haloforge.judge.provenance import Provenance
+from haloforge.judge.api.provenance import Provenance
 from haloforge.stats.interval import Interval
 
 SAMPLES_PER_REFERENCE = 4

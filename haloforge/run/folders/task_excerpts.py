@@ -11,7 +11,7 @@ from typing import TypedDict
 
 from haloforge.core.files import format_json_line, replace_file, stop_on_write_error
 from haloforge.core.records import Task
-from haloforge.judge.kinds import get_kind
+from haloforge.judge.api.tasks import get_kind
 
 EXCERPTS_FILE = "task_excerpts.jsonl"
 MAX_CASES = 20

@@ -23,8 +23,8 @@ from haloforge.core.files import RowFile, format_json_line, replace_file, stop_o
 from haloforge.core.fingerprints import digest_file
 from haloforge.core.secrecy import MIN_KEY_LENGTH, find_known_forms, map_values, names_secret
 from haloforge.demo.builtin import find_builtin_file
-from haloforge.judge.importers import COMMIT_OPTION, find_base_folder, find_source, is_hub_name, list_source_files
-from haloforge.judge.provenance import digest_values
+from haloforge.judge.api.importers import COMMIT_OPTION, find_base_folder, find_source, is_hub_name, list_source_files
+from haloforge.judge.api.provenance import digest_values
 
 log = logging.getLogger("haloforge")
 

@@ -17,7 +17,7 @@ from haloforge.engine.seeds import derive_seed
 from haloforge.evaluation.evaluate import evaluate
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.sampling import RolloutRunner
-from haloforge.judge.kinds import get_form
+from haloforge.judge.api.tasks import get_form
 from haloforge.progress.stages import Stage
 from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.loop.monitor import Monitor

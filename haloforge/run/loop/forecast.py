@@ -14,7 +14,7 @@ from pathlib import Path
 
 from haloforge.core.records import NO_CODE, UNDECIDED, SampleRequest, Task, VerifiedSample
 from haloforge.evaluation.verified import find_good, group_by_prompt
-from haloforge.judge.kinds import get_family
+from haloforge.judge.api.tasks import get_family
 from haloforge.model.metadata import read_json_object
 from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import FORECAST_FILES

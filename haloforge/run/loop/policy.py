@@ -16,9 +16,8 @@ from haloforge.config import recipe
 from haloforge.config.schedule import Schedule
 from haloforge.core.records import PAUSED, Sample, Task, VerifiedSample
 from haloforge.evaluation.verified import is_solved
-from haloforge.judge.answers.extract import extract_code
-from haloforge.judge.answers.turns import shows_thought
-from haloforge.judge.kinds import get_kind
+from haloforge.judge.api.answers import extract_code, shows_thought
+from haloforge.judge.api.tasks import get_kind
 from haloforge.run.folders.statistics import UpdateEntry
 from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.loop.update_planning import Update

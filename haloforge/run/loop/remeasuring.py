@@ -16,8 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.files import format_json_line, write_text
-from haloforge.judge.provenance import Changes, Provenance
-from haloforge.judge.provenance.watching import record_data_files
+from haloforge.judge.api.provenance import Changes, Provenance, record_data_files
 from haloforge.run.folders.layouts import EARLIER_REWARDS_FOLDER
 from haloforge.run.folders.run import (
     EVALUATION_FILES,

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from haloforge.core.records import Answer, Task
 from haloforge.evaluation.rows import parse_verdict_row
-from haloforge.judge.verdicts.cache import VerdictCache
+from haloforge.judge.api.verdicts import VerdictCache
 from haloforge.model.checkpoint import is_whole
 from haloforge.model.metadata import read_json_object
 from haloforge.run.folders.run import EVALUATION_FILES, TRAINING_FILES, RolloutFiles, RunFolder

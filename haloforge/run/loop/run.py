@@ -19,7 +19,7 @@ from haloforge.evaluation.grading import Grader, Verifier
 from haloforge.evaluation.sampling import Rollout, RolloutRunner
 from haloforge.evaluation.verifier_settings import load_trl_decoder
 from haloforge.generators.base import Generator as Sampler
-from haloforge.judge.verdicts.cache import VerdictCache
+from haloforge.judge.api.verdicts import VerdictCache
 from haloforge.progress.stages import ProgressListener, Stage
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import VALIDATION_SET, RunFolder

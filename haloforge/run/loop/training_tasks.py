@@ -11,7 +11,7 @@ from math import ceil
 from haloforge.config import RaftConfig
 from haloforge.core.records import Sample, SampleRequest, Task, TrainingExample
 from haloforge.engine.seeds import derive_seed
-from haloforge.judge.kinds import get_form, get_kind
+from haloforge.judge.api.tasks import get_form, get_kind
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.objectives import Objective, find_objective
 

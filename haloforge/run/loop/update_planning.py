@@ -17,7 +17,7 @@ from haloforge.config.idle import ON_POLICY_KEYS, warn_of_no_effect
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.engine.seeds import derive_seed
-from haloforge.judge.kinds import get_form
+from haloforge.judge.api.tasks import get_form
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import UpdateEntry
 from haloforge.run.loop.training_tasks import TrainingTasks

@@ -19,7 +19,7 @@ from haloforge.config.deadline import Deadline
 from haloforge.config.schedule import Schedule, describe_schedule, read_schedule_settings, resolve_schedule
 from haloforge.core.errors import BadInput
 from haloforge.core.records import NO_CODE
-from haloforge.judge.answers.turns import shows_thought
+from haloforge.judge.api.answers import shows_thought
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import Checkpoint, count_samples
 from haloforge.run.loop.checkpoints import Checkpoints

@@ -21,7 +21,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, VerifiedSample
 from haloforge.demo import functions
-from haloforge.judge.tasks.prompts import parse_task
+from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.rendering import load_tokenizer, render_prompt
 from haloforge.run.loop.forecast import Forecast, forecast
@@ -241,14 +241,17 @@ def test_the_tasks_of_every_cycle_count_as_trained_on_and_held_out_ones_do_not(t
 
 
 def test_a_task_counts_as_trained_on_in_any_form_of_its_prompt(tmp_path):
-    tables = "Answer with one SQLite query on these tables:\nshops(id, city)\n"
-    sampled = ("Who?", "Add.\n\nWrite the answer in C or C++.", f"{tables}\nHow many?")
-    (tmp_path / "cycle_1_samples.jsonl").write_text("".join(json.dumps({"prompt": text}) + "\n" for text in sampled))
+    write_database(tmp_path / "shop.db")
+    rows = [
+        {"id": text, "question": text, "query": "SELECT 1", "database": "shop.db"} for text in ("How many?", "Where?")
+    ]
+    (tmp_path / "sql.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    without_values, _ = read_prompts(tmp_path / "sql.jsonl", hidden=["values"])
 
+    sampled = ("Who?", "Add.\n\nWrite the answer in C or C++.", without_values.text)
+    (tmp_path / "cycle_1_samples.jsonl").write_text("".join(json.dumps({"prompt": text}) + "\n" for text in sampled))
     tasks = {text: Task(text, text) for text in ("Who?\n\nBob did.", "Add.", "Who? Bob.")}
-    for question in ("How many?", "Where?"):
-        row = {"question": question, "query": "SELECT 1", "database": str(write_database(tmp_path / f"{question}.db"))}
-        tasks[question] = replace(parse_task(row), text=f"{tables}Values:\nshops.city: 'Oslo'\n\n{question}")
+    tasks |= {task.id: task for task in read_prompts(tmp_path / "sql.jsonl")}
     trained = find_trained_tasks(StartPoint(str(tmp_path / "cycle_1_final")), tasks)
     assert trained == ["Who?\n\nBob did.", "Add.", "How many?"]
 

@@ -108,6 +108,7 @@ def test_the_command_shows_a_runs_answers_and_reports_the_human_fixes(tmp_path, 
 
     files = [f"--tasks={tmp_path / 'tasks.jsonl'}", f"--output={tmp_path / 'result.json'}"]
     options = [f"--url={service.url}", "--model=m", f"--few-shot={finish_run(tmp_path / 'run')}"]
+    options.append("--set=generation.tell_language=false")  # so that each prompt ends with its line
     done = CliRunner().invoke(app, ["benchmark", "run", *files, *options], catch_exceptions=False)
     assert done.exit_code == 0, done.output
 

@@ -105,6 +105,11 @@ class ImproveFolder:
     def has_samples(self) -> bool:
         return any(self.path.glob("*/cycle_*")) or any(self.path.glob("*.samples/*.jsonl"))
 
+    @property
+    def has_run_begun(self) -> bool:
+        """Whether the run has stored its settings and the digest of its starting model, which cannot change then."""
+        return bool(RunFolder.read(self.run).statistics["run"]["identity"])
+
     def resume(self, request: Mapping[str, Any]) -> RaftConfig | None:
         """Return the stored settings, or None if nothing has been sampled yet and the folder may start over.
 

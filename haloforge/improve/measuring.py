@@ -51,6 +51,10 @@ REPORT_STEP = "report"
 
 def measure_before(job: Job) -> None:
     """Measure the starting model on what the run does not."""
+    if not job.folder.has_run_begun:  # the model's files may have changed; a benchmark notices that, or resumes
+        job.steps.forget(Measurement.START.step)
+        job.steps.forget(Measurement.GENERAL_START.step)
+
     if not job.folder.is_split_by_run(job.config):
         _measure(job, Measurement.START, _read_test_tasks, _find_base(job))
 
@@ -148,7 +152,7 @@ def _test(job: Job, name: Measurement, model: str, checkpoint: Checkpoint, perce
     files = run.checkpoint_rows(EVALUATION_FILES, checkpoint, percent)
     verified = RolloutRows(*files).select([f"{checkpoint.cycle}/eval/{id_}/0" for id_ in tasks])
     if len(verified) < len(tasks):
-        return _measure(job, name, _read_test_tasks, model)
+        return None if read_stored(job, name) else _measure(job, name, _read_test_tasks, model)
 
     discard_result(job, name)
     config = RaftConfig.model_validate(run.read_config())

@@ -22,7 +22,7 @@ from haloforge.jobs import raft
 from haloforge.judge.api.tasks import read_prompts, write_prompts
 from haloforge.judge.api.verdicts import Judge
 from haloforge.progress.terminal import show
-from haloforge.run.folders.run import FORECAST_FILES, RunFolder
+from haloforge.run.folders.run import FORECAST_FILES
 from haloforge.run.loop.forecast import forecast
 from haloforge.run.loop.run import RaftRun
 
@@ -35,7 +35,7 @@ def ask_teacher(job: Job) -> None:
     """Give the run the teacher's verified answers, if there is a teacher and the run has not begun."""
     folder = job.folder
     teacher = job.request.teacher
-    if not teacher or RunFolder.read(folder.run).statistics["cycles"]:
+    if not teacher or folder.has_run_begun:
         return
 
     with allow_failure():

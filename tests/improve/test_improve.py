@@ -49,7 +49,7 @@ def test_a_command_that_failed_before_it_trained_resumes_and_reports_the_runs_ow
     assert [*map(len, read_parts(fake.folder))] == [22, 8, 10]
 
     assert fake.improve() == summary
-    assert fake.called == ["ordinary-before", "run", "run", "ordinary-after", "export"]
+    assert fake.called == ["ordinary-before", "run", "ordinary-before", "run", "ordinary-after", "export"]
     with pytest.raises(BadInput, match="begun with another seed"):
         fake.improve(seed=5)
 

@@ -93,7 +93,7 @@ def test_a_model_that_has_forgotten_is_exported_at_the_strength_that_keeps_skill
 )
 def test_nothing_is_exported_unless_a_model_is_better_and_keeps_its_skill(fake, change, words):
     vars(fake).update(change)
-    assert re.search(f"{words}.* nothing is exported", fake.improve())
+    assert re.search(f"{words}.* nothing is exported", fake.improve(**{"raft.num_cycles": 1}))
     assert "export" not in fake.called
 
 

@@ -38,6 +38,13 @@ def write_tasks(file, count, language="c", **more):
     return file
 
 
+class TrustingVerifier(FakeVerifier):
+    """Also passes references and a teacher's answers."""
+
+    async def verify(self, sample, task):
+        return await super().verify(sample if sample.text.startswith("bad") else replace(sample, text="good"), task)
+
+
 class FakeImprove:
     def __init__(self, place, monkeypatch):
         self.folder = place / "My Night"
@@ -106,7 +113,7 @@ class FakeImprove:
         provenance = prepared.describe(config)
         with keep_provenance(folder, provenance, prepared.find_changes(folder, provenance)):
             yield RaftRun(
-                *(config, folder, prepared.training, prepared.held_out, generator, FakeVerifier(), FakeTrainer()),
+                *(config, folder, prepared.training, prepared.held_out, generator, TrustingVerifier(), FakeTrainer()),
                 deadline=deadline,
                 references=prepared.references,
                 validation=prepared.validation,

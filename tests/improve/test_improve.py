@@ -111,6 +111,7 @@ def test_references_are_trained_on_and_give_a_few_shot_baseline(fake):
     assert re.search(r"before +few-shot +trained\nall 10 +0 +5 +10\n", fake.improve())
 
 
+@pytest.mark.long
 def test_a_teacher_is_asked_about_the_training_tasks_that_are_never_solved(fake, monkeypatch):
     write_tasks(fake.source, 40, "python", tests="assert f() == 1")
     fake.training_share = 0

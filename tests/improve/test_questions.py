@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from typer.testing import CliRunner
 
 import haloforge
@@ -12,6 +13,7 @@ from tests.support.cli import app
 from tests.support.shop import write_database
 
 
+@pytest.mark.long
 def test_improve_splits_the_questions_and_measures_with_their_database(fake, tmp_path, home, monkeypatch):
     monkeypatch.chdir(tmp_path)
     write_database(tmp_path / "shop.db")

@@ -65,8 +65,6 @@ class Node:
     gpus: int = 0
     """The GPUs that no actor or task has reserved."""
     taken_gpus: int = 0
-    gpu_readings: tuple[Gpu, ...] | None = None
-    """The free GPUs as read before the engine server took some. If None, they are read on demand."""
     shows_calls: bool = True
     """Whether Ray's dashboard lists the calls to this driver's actors and tasks on the node."""
 
@@ -310,8 +308,6 @@ def get_node_gpus(node: Node) -> tuple[Gpu, ...]:
     Raises:
         BadInput: all of them are reserved, or haloforge can read fewer than Ray counts.
     """
-    if node.gpu_readings is not None:
-        return node.gpu_readings
     if not node.gpus:
         if node.taken_gpus:
             raise BadInput(

@@ -76,8 +76,7 @@ class GeneratorActor(BatchedSampling):
         return describe_process()
 
     async def start(self) -> None:
-        if self._activity == "start engine":  # an engine kept by the engine server is already running
-            await self._engine.start()
+        await self._engine.start()
         self._activity = "idle"
 
     async def _generate(self, request: SampleRequest) -> Sample:

@@ -6,7 +6,7 @@ Only the starting model's test is needed. Any other measurement that fails is le
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
@@ -30,7 +30,7 @@ from haloforge.data.grouping import name_groups, take_with_groups
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.improve.folder import Choice, ImproveFolder, Measurement
 from haloforge.improve.job import Job
-from haloforge.improve.steps import EXPORT_STEP, allow_failure
+from haloforge.improve.steps import allow_failure
 from haloforge.jobs.preparation.general import with_builtin_verifier
 from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks, read_tasks_for
 from haloforge.judge.api.provenance import digest_verifier_code
@@ -65,8 +65,8 @@ def measure_before(job: Job) -> None:
                 _measure(job, Measurement.GENERAL_START, partial(read, count), _find_base(job))
 
 
-def measure_after(job: Job, choice: Choice) -> dict[Measurement, Result]:
-    """Complete the results as far as the time allows, write the report, and return the results that there are."""
+def measure_after(job: Job, choice: Choice) -> None:
+    """Complete the trained model's results as far as the time allows, and write the report."""
     folder = job.folder
     run = RunFolder.read(folder.run)
     model = str(folder.path / choice.model) if choice.model else None
@@ -82,28 +82,31 @@ def measure_after(job: Job, choice: Choice) -> dict[Measurement, Result]:
         elif model or run.list_models():  # where no checkpoint was better, the last one shows how far off it was
             _measure(job, Measurement.TRAINED, _read_test_tasks, model or str(run.list_models()[-1]))
 
-    if model and (start := read_stored(job, Measurement.GENERAL_START)):
+    if model and (start := read_stored(job.folder, Measurement.GENERAL_START)):
         read = _read_humaneval if start["benchmark"] == HUMANEVAL else _read_builtin_tasks
         same_tasks = partial(read, start.get("tasks_given") or len(start["problems"]))
         with allow_failure():
             _measure(job, Measurement.GENERAL_START, same_tasks, _find_base(job))  # if the judge has changed
             _measure(job, Measurement.GENERAL_END, same_tasks, model)
-    if _is_few_shot_due(job):
+
+    if read_stored(folder, reported):
+        _write_report(job, (Measurement.START, reported))
+
+
+def measure_few_shot(job: Job) -> None:
+    """Measure the starting model with solved examples in its prompts, if there are any and time is left."""
+    has_time = job.deadline.seconds_left > job.steps.get_seconds(Measurement.GENERAL_START.step)
+    if has_time and any(task.reference for task in read_part(job.config, job.folder.train).values()):
         with allow_failure():  # the examples may not fit into the model's context
             _measure(job, Measurement.FEW_SHOT, _read_few_shot_tasks, _find_base(job))
-
-    results = {name: result for name in Measurement if (result := read_stored(job, name))}
-    if reported in results:
-        _write_report(job, {name: results[name] for name in (Measurement.START, reported)})
-    return results
 
 
 def choose_reported(choice: Choice) -> Measurement:
     return Measurement.SCALED if choice.percent < 100 else Measurement.TRAINED
 
 
-def read_stored(job: Job, name: Measurement) -> Result | None:
-    file = job.folder.locate_result(name)
+def read_stored(folder: ImproveFolder, name: Measurement) -> Result | None:
+    file = folder.locate_result(name)
     return read_result(file) if file.exists() else None
 
 
@@ -120,19 +123,11 @@ def _find_base(job: Job) -> str:
     return str(job.folder.read_request().get("base") or job.config.start_point)
 
 
-def _is_few_shot_due(job: Job) -> bool:
-    """The baseline is the first thing to go, so it gets only time that the export does not need."""
-    if job.steps.is_done(EXPORT_STEP):
-        return job.steps.is_done(Measurement.FEW_SHOT.step)
-    has_time = job.deadline.seconds_left > 2 * job.steps.get_seconds(Measurement.GENERAL_START.step)
-    return has_time and any(task.reference for task in read_part(job.config, job.folder.train).values())
-
-
-def _write_report(job: Job, results: Mapping[Measurement, Result]) -> None:
-    files = {str(name): job.folder.locate_result(name) for name in results}
+def _write_report(job: Job, names: Sequence[Measurement]) -> None:
+    files = {str(name): job.folder.locate_result(name) for name in names}
     try:
         require_own_page(job.folder.report)
-        ranking = rank_results({str(name): result for name, result in results.items()}, files)
+        ranking = rank_results({name: read_result(file) for name, file in files.items()}, files)
         write_comparison_page(ranking, files, job.folder.report)
     except HaloforgeError as e:
         job.steps.failures[REPORT_STEP] = summarise_error(e)
@@ -152,7 +147,7 @@ def _test(job: Job, name: Measurement, model: str, checkpoint: Checkpoint, perce
     files = run.checkpoint_rows(EVALUATION_FILES, checkpoint, percent)
     verified = RolloutRows(*files).select([f"{checkpoint.cycle}/eval/{id_}/0" for id_ in tasks])
     if len(verified) < len(tasks):
-        return None if read_stored(job, name) else _measure(job, name, _read_test_tasks, model)
+        return None if read_stored(job.folder, name) else _measure(job, name, _read_test_tasks, model)
 
     discard_result(job, name)
     config = RaftConfig.model_validate(run.read_config())
@@ -178,7 +173,7 @@ _MakeBenchmark = Callable[[ImproveFolder, RaftConfig, Path], Benchmark]
 
 def _measure(job: Job, name: Measurement, make_benchmark: _MakeBenchmark, model: str) -> None:
     """Measure a model, unless that was done with today's judge. Raises StepFailed."""
-    stored = read_stored(job, name)
+    stored = read_stored(job.folder, name)
     if stored and get_result_provenance(stored).judge != digest_verifier_code():
         job.steps.forget(name.step)
     work = partial(_run_benchmark, make_benchmark, job.folder, job.config, job.folder.locate_result(name), model)

@@ -11,7 +11,7 @@ from haloforge.core.errors import RunStopped
 from haloforge.improve.exporting import export_best, require_room_for_export
 from haloforge.improve.folder import ImproveFolder
 from haloforge.improve.job import open_job
-from haloforge.improve.measuring import measure_after, measure_before
+from haloforge.improve.measuring import measure_after, measure_before, measure_few_shot
 from haloforge.improve.request import Request
 from haloforge.improve.steps import EXPORT_STEP, TRAIN_STEP
 from haloforge.improve.summary import summarise
@@ -39,10 +39,11 @@ def improve(request: Request, folder: ImproveFolder, deadline: Deadline) -> str:
             train(job)  # the run splits the tasks, replays, validates, tests, and checks for forgetting
 
         choice = choose_model(job)
-        results = measure_after(job, choice)
+        measure_after(job, choice)
         export_best(job, choice)
+        measure_few_shot(job)
 
-    summary = summarise(folder, results, choice, job.steps.failures)
+    summary = summarise(folder, choice, job.steps.failures)
     if (choice.model or TRAIN_STEP in job.steps.failures) and not job.steps.is_done(EXPORT_STEP):
         raise RunStopped(summary)
     return summary

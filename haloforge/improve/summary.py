@@ -13,7 +13,7 @@ from haloforge.core.paths import format_path
 from haloforge.export.gguf import SMALLEST
 from haloforge.export.job import RESULT_FILE
 from haloforge.improve.folder import Choice, ImproveFolder, Measurement
-from haloforge.improve.measuring import choose_reported
+from haloforge.improve.measuring import choose_reported, read_stored
 from haloforge.improve.request import TABLES_KEY, VALUES_KEY
 from haloforge.improve.steps import EXPORT_STEP
 from haloforge.judge.api.tasks import read_prompts
@@ -34,18 +34,9 @@ EDITOR_PORT = 8012
 """llama.vim and llama.vscode look for llama.cpp's server on this port."""
 
 
-def summarise(
-    folder: ImproveFolder,
-    results: Mapping[Measurement, Result],
-    choice: Choice,
-    failures: Mapping[str, str],
-) -> str:
-    """Return the summary.
-
-    Args:
-        results: the measurements that finished.
-        failures: the reason of each failed step, by name.
-    """
+def summarise(folder: ImproveFolder, choice: Choice, failures: Mapping[str, str]) -> str:
+    """Return the summary of the folder's results. `failures` has the reason of each failed step, by name."""
+    results = {name: result for name in Measurement if (result := read_stored(folder, name))}
     reported = choose_reported(choice)
     best_model = choice.model and folder.path / choice.model
     before = results[Measurement.START]

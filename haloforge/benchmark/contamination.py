@@ -8,12 +8,13 @@ from pathlib import Path
 
 from haloforge.core.files import RowFile
 from haloforge.core.records import Task
-from haloforge.data.history import HISTORY_FILE, TaskHistory
+from haloforge.data.history import TaskHistory
 from haloforge.data.likeness import normalise_text
 from haloforge.data.lineage import find_own_roles
 from haloforge.evaluation.rows import parse_sample_row
 from haloforge.jobs.preparation.ancestors import read_history
 from haloforge.judge.api.tasks import get_kind, get_subject, name_function, remove_language_hint
+from haloforge.migrations.history import is_start_recorded
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.run import RunFolder
 
@@ -54,8 +55,7 @@ def _read_sampled_prompts(run: Path) -> Iterator[str]:
 
 
 def _began_from_base_model(run: Path) -> bool:
-    # The releases that wrote no history did not record a trained start either.
-    return (run / HISTORY_FILE).exists() and "start" not in RunFolder.read(run).statistics["run"]
+    return is_start_recorded(run) and "start" not in RunFolder.read(run).statistics["run"]
 
 
 def _was_sampled(task: Task, sampled: set[str]) -> bool:

@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
+from haloforge import migrations
 from haloforge.benchmark.comparing import compare_greedy, format_counts
 from haloforge.benchmark.results import Result, count_solved, list_kinds
 from haloforge.core.paths import format_path
@@ -117,7 +118,7 @@ def describe_general_code(before: Result, after: Result) -> str:
 
 
 def describe_file(export: Path) -> str:
-    export_result = read_json_object(export / RESULT_FILE)
+    export_result = migrations.EXPORT.upgrade(read_json_object(export / RESULT_FILE), export / RESULT_FILE)
     if export_result.get("greedy") is None:
         return "The exported model was not measured."
     name = export_result["format"]

@@ -75,6 +75,11 @@ def recover_history(output: Path, importers: Importers) -> Recovered:
     return recovered
 
 
+def is_start_recorded(output: Path) -> bool:
+    """Whether the statistics name a starting model that was trained. That came in the same release as the history."""
+    return (output / "task_history.json").exists()
+
+
 def _locate(name: str, output: Path) -> str:
     """Find a relative input of an earlier command, which usually ran in a folder above its output."""
     return next((str(folder / name) for folder in output.parents if (folder / name).exists()), name)

@@ -22,7 +22,6 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, format_json_line, replace_file, stop_on_write_error
 from haloforge.core.fingerprints import digest_file
 from haloforge.core.secrecy import MIN_KEY_LENGTH, find_known_forms, map_values, names_secret
-from haloforge.demo.builtin import find_builtin_file
 from haloforge.judge.api.importers import COMMIT_OPTION, find_base_folder, find_source, is_hub_name, list_source_files
 from haloforge.judge.api.provenance import digest_values
 
@@ -48,12 +47,14 @@ class Source:
 
 
 def digest_source(name: str) -> Source:
-    """Hash a file, a folder or the files of a pattern. A data set on the hub is known by its commit."""
+    """Hash a file, a folder or the files of a pattern. Built-in tasks are known by their name, the hub's by commit."""
+    if name.startswith(paths.BUILTIN_PREFIX):
+        return Source(name, digest_values(name))
     if is_hub_name(name):
         return Source(name, digest_values(name) if COMMIT_OPTION in name else None)
 
     try:
-        path = find_builtin_file(name, "tasks") if name.startswith(paths.BUILTIN_PREFIX) else find_source(name, "tasks")
+        path = find_source(name, "tasks")
     except BadInput:
         return Source(name, None)
 

@@ -10,12 +10,10 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
-from pathlib import Path
 
 from haloforge.core.records import NO_CODE, UNDECIDED, SampleRequest, Task, VerifiedSample
 from haloforge.evaluation.verified import find_good, group_by_prompt
 from haloforge.judge.api.tasks import get_family
-from haloforge.model.metadata import read_json_object
 from haloforge.progress.listeners import format_duration
 from haloforge.run.folders.run import FORECAST_FILES
 from haloforge.run.loop.protocols import Trainer
@@ -107,10 +105,6 @@ async def forecast(run: RaftRun, seconds: float) -> Forecast:
     result = replace(result, has_references=bool(run.references))
     run.folder.write_json(FORECAST_FILE, asdict(result))
     return result
-
-
-def read_forecast(folder: Path) -> Forecast:
-    return Forecast(**read_json_object(folder / FORECAST_FILE))
 
 
 def _make_requests_until(deadline: float, tasks: TrainingTasks) -> Iterator[SampleRequest]:

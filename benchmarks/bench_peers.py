@@ -21,7 +21,7 @@ from haloforge import config as schema
 from haloforge.config import RaftConfig
 from haloforge.core.files import format_json_line
 from haloforge.jobs.preparation.tasks import choose_tasks, read_all_tasks
-from haloforge.judge.tasks.prompts import format_prompt_row
+from haloforge.judge.tasks.writing import format_prompt_row
 
 WAYS = {
     "grpo": "TRL's GRPOTrainer",

@@ -22,8 +22,8 @@ from benchmarks.machine import machine
 from benchmarks.side_by_side import one_core
 from haloforge.core.records import Answer
 from haloforge.judge import sandbox
+from haloforge.judge.importers.answer_files import parse_answer
 from haloforge.judge.languages.java.tools import find_jdk_program, list_settings
-from haloforge.judge.tasks.answers import parse_answer
 from haloforge.judge.verifiers import get_verifier
 from haloforge.judge.verifiers.toolchain import find_tool_path, list_tool_folders
 

@@ -19,8 +19,8 @@ from pathlib import Path
 from benchmarks.machine import machine
 from benchmarks.side_by_side import one_core
 from haloforge.core.records import Answer
+from haloforge.judge.importers.answer_files import parse_answer
 from haloforge.judge.judge import Judge
-from haloforge.judge.tasks.answers import parse_answer
 from haloforge.judge.tasks.bad_rows import BadRows
 
 SETS = ("mbpp", "humanevalx_javascript", "humanevalx_java", "humanevalx_go", "humanevalx_cpp", "multiple_gpt_rust")

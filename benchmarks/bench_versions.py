@@ -25,7 +25,7 @@ from benchmarks import python_answers
 from benchmarks.bench_sandbox import cpu_s
 from benchmarks.machine import machine
 from benchmarks.side_by_side import one_core
-from haloforge.judge.tasks.answers import parse_answer
+from haloforge.judge.importers.answer_files import parse_answer
 from haloforge.judge.verifiers import get_verifier
 
 Row = dict[str, Any]

@@ -21,7 +21,7 @@ from haloforge.core.cpus import count_cpus
 from haloforge.engine.launch import build_engine_arguments, set_environment
 from haloforge.engine.requests import REPETITION
 from haloforge.engine.settings import EngineSettings
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.tasks.values import Row
 from haloforge.rewards import load_rows
 from haloforge.rewards.settings import RewardSettings
 from haloforge.run.loop.policy import END_OF_BLOCK

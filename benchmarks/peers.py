@@ -23,9 +23,9 @@ from haloforge.core.records import Sample, VerifiedSample
 from haloforge.engine.launch import build_engine_arguments, set_environment
 from haloforge.engine.settings import EngineSettings
 from haloforge.evaluation.rows import parse_sample_row
-from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.judge import close_judges
 from haloforge.judge.tasks.prompts import parse_task
+from haloforge.judge.tasks.values import Row
 from haloforge.processes.tuning import THREAD_WAITING
 from haloforge.rewards import load_rows, make_code_reward
 from haloforge.rewards.settings import RewardSettings

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.records import Answer, VerifyResult
-from haloforge.judge.tasks.answers import parse_answer
+from haloforge.judge.importers.answer_files import parse_answer
 from haloforge.judge.verifiers import MultiLanguageVerifier, get_verifier, verdict
 from tests.public_data import is_unavailable
 

@@ -13,7 +13,8 @@ import pytest
 
 import haloforge
 from haloforge.judge.answers.lexing import explain_syntax_error, parse_module
-from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.judge.importers.foreign_rows import write_prompts
+from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import get_verifier
 from tests.support.layers import HEAVY
 

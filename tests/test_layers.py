@@ -19,8 +19,20 @@ from tests.support.paths import ROOT
 
 PARTS = {
     "judge": (
-        *("languages", "profiles", "code_digest", "provenance"),
-        *("answers", "tasks", "sandbox", "workers", "verifiers", "tools", "verdicts", "judging", "judge", "api"),
+        *("languages", "kinds", "profiles", "code_digest", "provenance", "compare", "images", "messages"),
+        *(
+            "answers",
+            "tasks",
+            "importers",
+            "sandbox",
+            "workers",
+            "verifiers",
+            "tools",
+            "verdicts",
+            "judging",
+            "judge",
+            "api",
+        ),
     ),
     "run": (
         "versions",
@@ -35,6 +47,10 @@ PARTS = {
     ),
 }
 """The order inside the two largest rooms."""
+UPWARD_IMPORTS = {
+    ("haloforge.judge.tasks.prompts", "haloforge.judge.importers.task_files"),  # the documented path
+    ("haloforge.judge.kinds.record", "haloforge.judge.verifiers.base"),  # only for a type annotation
+}
 LIGHT_ROOMS = {"config", "processes", "progress", "hardware", "page", "jobs", "api", "commands", "raft", "sft"}
 """The rooms that import none of HEAVY, not even inside a function."""
 
@@ -56,9 +72,9 @@ def imports(tree):
                 yield whole if whole in MODULES else node.module
 
 
-def is_code_of_a_language(name):
+def is_code_of_a_language_or_kind(name):
     """Its folder has what it needs in each part of the judge. Only its record lies below them all."""
-    return name.startswith("haloforge.judge.languages.") and name.count(".") > 3
+    return name.startswith(("haloforge.judge.languages.", "haloforge.judge.kinds.")) and name.count(".") > 3
 
 
 def test_no_code_outside_of_their_folders_knows_the_languages_that_came_with_records():
@@ -123,7 +139,7 @@ def test_each_name_of_an_entry_point_exists_and_is_used():
 @pytest.mark.parametrize("whole", PARTS)
 def test_a_part_of_a_room_imports_only_from_parts_below_it(whole):
     def part(name):
-        is_part = room(name) == whole and name.count(".") > 1 and not is_code_of_a_language(name)
+        is_part = room(name) == whole and name.count(".") > 1 and not is_code_of_a_language_or_kind(name)
         return name.split(".")[2] if is_part else None
 
     assert {part(name) for name in MODULES} - {None} == {*PARTS[whole]}
@@ -132,7 +148,10 @@ def test_a_part_of_a_room_imports_only_from_parts_below_it(whole):
         f"{name} imports {target}"
         for name, tree in MODULES.items()
         for target in imports(tree)
-        if part(name) and part(target) and order(part(target)) > order(part(name))
+        if part(name)
+        and part(target)
+        and order(part(target)) > order(part(name))
+        and (name, target) not in UPWARD_IMPORTS
     ]
     assert wrong == []
 

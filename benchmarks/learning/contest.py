@@ -20,7 +20,7 @@ from haloforge.data.files import write_rows
 from haloforge.data.overlap import find_leaks
 from haloforge.judge.answers.lexing import mask_literals
 from haloforge.judge.importers.foreign_rows import read_all_rows
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.tasks.values import Row
 
 CONFIG, SFT_CONFIG = (Path(__file__).with_name(name) for name in ("contest.yaml", "contest_sft.yaml"))
 TRAINING_TASKS, HELD_OUT_TASKS, CYCLES = 100, 150, 5

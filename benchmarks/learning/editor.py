@@ -33,11 +33,12 @@ from haloforge.data.splitting import ShownCode
 from haloforge.generators.runtimes import PARALLEL_REQUESTS, start_llama_server
 from haloforge.improve.folder import REQUEST_FILE, ImproveFolder
 from haloforge.judge import sandbox
+from haloforge.judge.importers.foreign_rows import write_prompts
 from haloforge.judge.judge import Judge
 from haloforge.judge.kinds import get_family
 from haloforge.judge.kinds.project.stored import write_project
 from haloforge.judge.kinds.project.suites import SuitePool
-from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.model.metadata import read_json_object
 from haloforge.progress.stages import ListenerGroup
 from haloforge.run.folders.run import RunFolder

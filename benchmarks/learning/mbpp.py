@@ -7,8 +7,9 @@ from pathlib import Path
 
 from benchmarks.learning.studies import Study, read_public_set
 from haloforge.data.files import write_rows
-from haloforge.judge.importers.sources.files import Row
-from haloforge.judge.tasks.prompts import name_function, parse_prompt
+from haloforge.judge.importers.task_files import parse_prompt
+from haloforge.judge.tasks.hints import name_function
+from haloforge.judge.tasks.values import Row
 
 CONFIG, SFT_CONFIG = (Path(__file__).with_name(name) for name in ("mbpp.yaml", "mbpp_sft.yaml"))
 

@@ -20,8 +20,9 @@ from haloforge.data.likeness import jaccard_similarity, list_ngrams
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.jobs.preparation.leaks import drop_leaks
 from haloforge.judge.answers.extract import extract_code
+from haloforge.judge.importers.foreign_rows import write_prompts
 from haloforge.judge.kinds import get_subject
-from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.run.loop.policy import END_OF_BLOCK
 
 EXAMPLES = 3

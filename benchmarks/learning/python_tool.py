@@ -17,7 +17,7 @@ from pathlib import Path
 from benchmarks.learning import gym_tasks, gym_verifiers
 from benchmarks.learning.studies import TOOL_MODEL, Study, format_gain, format_rate, print_table, read_greedy_scores
 from haloforge.core.files import format_json_line, write_text
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.tasks.values import Row
 
 TEST_TASKS = {"trained": 200, "untrained": 100}
 DEV_TASKS = {"trained": 60, "untrained": 30}

@@ -15,7 +15,7 @@ import yaml
 from benchmarks.learning import mbpp
 from benchmarks.learning.studies import STUDENT, Study, format_rate, print_table
 from haloforge.export.job import RESULT_FILE
-from haloforge.judge.importers.conversations import parse_sft_row
+from haloforge.judge.importers.conversations.rows import parse_sft_row
 from haloforge.model.metadata import read_json_object
 
 TASKS = 250

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from haloforge.benchmark.results import read_result
 from haloforge.judge.importers.foreign_rows import read_all_rows
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.tasks.values import Row
 from haloforge.model.metadata import read_json_object
 from haloforge.processes.children import HALOFORGE, run_child
 from haloforge.run.reports.tables import format_share

@@ -23,8 +23,9 @@ from haloforge import config as schema
 from haloforge.config import ConfigLayer, RaftConfig, ResolvedConfig, SftConfig
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import format_json_line, stop_on_write_error, write_text
-from haloforge.judge.api.importers import convert_types, drop_table_nulls, is_row_file, is_sql_row, name_source
+from haloforge.judge.api.importers import drop_table_nulls, is_row_file, is_sql_row, name_source
 from haloforge.judge.api.sql import refuse_address
+from haloforge.judge.api.tasks import convert_types
 from haloforge.judge.api.verifiers import (
     CLASS_NAME,
     OBJECT_NAME,

@@ -15,8 +15,7 @@ from haloforge.core.records import PASSED, Answer, Task
 from haloforge.core.texts import read_text
 from haloforge.data.audit import audit, can_mutate
 from haloforge.judge.api.answers import LANGUAGES, parse_language
-from haloforge.judge.api.importers import has_fences, open_notebook, read_tests
-from haloforge.judge.api.tasks import make_answer
+from haloforge.judge.api.importers import has_fences, make_answer, open_notebook, read_tests
 from haloforge.judge.api.verdicts import MAX_LINE_CHARACTERS, Judge, get_judge, summarise_verdict
 from haloforge.judge.api.verifiers import make_printable
 

@@ -29,8 +29,9 @@ from haloforge.core.secrecy import hide_secrets
 from haloforge.evaluation.abstention import settle_abstentions
 from haloforge.evaluation.verifier_settings import make_judge
 from haloforge.jobs.preparation.tasks import make_bad_rows
+from haloforge.judge.api.importers import RowAnswer
 from haloforge.judge.api.provenance import record_data_files
-from haloforge.judge.api.tasks import RowAnswer, get_kind
+from haloforge.judge.api.tasks import get_kind
 from haloforge.judge.api.verdicts import verify_answers
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage

@@ -41,8 +41,7 @@ def measure_and_print(
     from haloforge.benchmark.job import collect_references, define_benchmark, judge_answers, measure_model
     from haloforge.benchmark.results import format_result
     from haloforge.jobs.preparation.tasks import make_bad_rows
-    from haloforge.judge.api.importers import find_source
-    from haloforge.judge.api.tasks import UnusableRow, read_answers
+    from haloforge.judge.api.importers import UnusableRow, find_source, read_answers
 
     ks = parse_ks(k)
     if not models:

@@ -220,8 +220,8 @@ def validate(
     """
     from haloforge.core.files import format_json_line, replace_file, stop_on_write_error
     from haloforge.data.audit import check_auditable, describe_findings, make_finding_row
-    from haloforge.judge.api.importers import find_source, locate_outputs
-    from haloforge.judge.api.tasks import BadRows, add_solution, read_prompts, write_prompts
+    from haloforge.judge.api.importers import add_solution, find_source, locate_outputs, read_prompts, write_prompts
+    from haloforge.judge.api.tasks import BadRows
     from haloforge.judge.api.verdicts import Judge
 
     with exit_on_error(debug):
@@ -360,8 +360,8 @@ def answer(
     from haloforge.config.deadline import parse_deadline
     from haloforge.data.generating.backends import TokenBudget, parse_price
     from haloforge.data.generating.teacher import Teacher, choose_tasks, find_teacher
-    from haloforge.judge.api.importers import find_source, locate_outputs
-    from haloforge.judge.api.tasks import BadRows, read_prompts
+    from haloforge.judge.api.importers import find_source, locate_outputs, read_prompts
+    from haloforge.judge.api.tasks import BadRows
     from haloforge.judge.api.verdicts import Judge
 
     with exit_on_error(debug, quiet):

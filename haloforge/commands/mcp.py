@@ -36,7 +36,7 @@ def serve(
         require_extra("mcp")
         from haloforge.assistant.collecting import require_collection
         from haloforge.jobs.preparation.tasks import find_task_file
-        from haloforge.judge.api.tasks import read_prompts
+        from haloforge.judge.api.importers import read_prompts
 
         try:
             os.chdir(Path(folder).expanduser())

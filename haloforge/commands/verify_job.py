@@ -16,25 +16,21 @@ from haloforge.core.records import Task
 from haloforge.core.texts import decode_text
 from haloforge.judge.api.answers import parse_language
 from haloforge.judge.api.importers import (
+    RowAnswer,
+    UnusableRow,
     find_source,
     has_fences,
     is_hub_name,
     is_row_file,
-    log_progress,
+    make_answer,
     open_notebook,
+    read_answers,
     read_cases,
+    read_prompts,
     read_tests,
 )
 from haloforge.judge.api.provenance import Provenance, describe_judging, digest_values, serialise_deciding_fields
-from haloforge.judge.api.tasks import (
-    BadRows,
-    EarlyNotice,
-    RowAnswer,
-    UnusableRow,
-    make_answer,
-    read_answers,
-    read_prompts,
-)
+from haloforge.judge.api.tasks import BadRows, EarlyNotice, log_progress
 from haloforge.judge.api.verdicts import Judge
 from haloforge.judge.api.verifiers import format_reasons, is_users_own
 

@@ -12,16 +12,18 @@ from haloforge.core.ownership import remember_written, require_own_file, was_wri
 from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
 from haloforge.judge.api.importers import (
-    Row,
+    add_solution,
     find_base_folder,
     find_source,
     is_sql_row,
     list_images,
+    parse_prompt,
     parse_sft_row,
+    parse_task,
     read_placed_rows,
     rebase_row,
 )
-from haloforge.judge.api.tasks import add_solution, get_subject, parse_prompt, parse_task
+from haloforge.judge.api.tasks import Row, get_subject
 
 SPLIT_COMMAND = "data split"
 

@@ -14,9 +14,9 @@ from pathlib import Path
 
 from haloforge.core.errors import BadInput
 from haloforge.data.hub import fetch_pinned_files
-from haloforge.judge.api.importers import Row
+from haloforge.judge.api.importers import parse_task
 from haloforge.judge.api.sql import SqlVerifier
-from haloforge.judge.api.tasks import GEOQUERY, parse_task
+from haloforge.judge.api.tasks import GEOQUERY, Row
 
 REPOSITORY = "jkkummerfeld/text2sql-data"
 COMMIT = "5050bad2309a93636ea4788d3660c9202bf11e0e"

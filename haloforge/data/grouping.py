@@ -10,7 +10,8 @@ from itertools import islice
 from haloforge.core.records import Task, Turn
 from haloforge.data.likeness import join_pairs, normalise_text
 from haloforge.data.overlap import group_problems
-from haloforge.judge.api.tasks import add_solution, get_family, get_subject
+from haloforge.judge.api.importers import add_solution
+from haloforge.judge.api.tasks import get_family, get_subject
 
 MAX_WORDINGS = 16
 """A group with more distinct questions than this in one language shares a label or template, and not a problem."""

@@ -24,9 +24,10 @@ from haloforge.judge.api.importers import (
     is_data_file,
     is_hub_name,
     name_source,
+    read_prompts,
     read_source_rows,
 )
-from haloforge.judge.api.tasks import format_prompt_row, read_prompts
+from haloforge.judge.api.tasks import format_prompt_row
 
 IMAGE_SETS = tuple(name for name, data in SETS.items() if data.has_images)
 

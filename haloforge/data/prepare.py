@@ -25,20 +25,20 @@ from haloforge.data.reasons import Reasons
 from haloforge.data.sets import SETS, DataSet
 from haloforge.judge.api.answers import extract_code
 from haloforge.judge.api.importers import (
-    EVALUATION_KEY,
-    Row,
+    add_solution,
     find_source,
     is_conversation,
     is_data_file,
     is_saved_set,
     list_distinct_files,
     list_source_files,
+    parse_prompt,
     parse_turns,
     read_rows,
     read_source_rows,
     rebase_paths,
 )
-from haloforge.judge.api.tasks import add_solution, format_messages, format_prompt_row, get_subject, parse_prompt
+from haloforge.judge.api.tasks import EVALUATION_KEY, Row, format_messages, format_prompt_row, get_subject
 
 log = logging.getLogger("haloforge")
 

@@ -10,9 +10,8 @@ from pathlib import Path
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
-from haloforge.judge.api.importers import import_spreadsheet, read_sheet_id
+from haloforge.judge.api.importers import import_spreadsheet, parse_prompt, read_sheet_id
 from haloforge.judge.api.sql import SqlVerifier, choose_tables, store_database
-from haloforge.judge.api.tasks import parse_prompt
 from haloforge.judge.api.verifiers import format_reasons
 
 log = logging.getLogger("haloforge")

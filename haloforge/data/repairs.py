@@ -23,9 +23,9 @@ from haloforge.core.records import LineRepair, Task
 from haloforge.data.hub import fetch_pinned_files
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.data.repair_prompts import write_prompt
-from haloforge.judge.api.importers import Row, straighten_quotes
+from haloforge.judge.api.importers import straighten_quotes
 from haloforge.judge.api.repairs import LineRepairVerifier, remove_comments, split_tokens
-from haloforge.judge.api.tasks import format_prompt_row
+from haloforge.judge.api.tasks import Row, format_prompt_row
 
 log = logging.getLogger("haloforge")
 

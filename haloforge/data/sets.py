@@ -14,7 +14,8 @@ from pathlib import Path
 from haloforge.data import geoquery, repairs, structured_regex
 from haloforge.data.hub import HubSource
 from haloforge.judge.api.answers import LANGUAGES, extract_code, get_title
-from haloforge.judge.api.importers import Row, add_starter, find_mbpp_head, find_mbpp_split, image_sets
+from haloforge.judge.api.importers import find_mbpp_head, find_mbpp_split, image_sets
+from haloforge.judge.api.tasks import Row, add_starter
 
 
 @dataclass(frozen=True, slots=True)

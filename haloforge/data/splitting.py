@@ -16,8 +16,8 @@ from haloforge.core.records import Task
 from haloforge.data.files import parse_for_grouping
 from haloforge.data.grouping import group_tasks, write_question
 from haloforge.data.overlap import assign_groups
-from haloforge.judge.api.importers import Row
-from haloforge.judge.api.tasks import get_family, get_kind, parse_task
+from haloforge.judge.api.importers import parse_task
+from haloforge.judge.api.tasks import Row, get_family, get_kind
 
 TRAINING = 0
 HELD_OUT = 1

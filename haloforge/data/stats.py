@@ -17,15 +17,15 @@ from haloforge.judge.api.importers import (
     FieldRecord,
     FieldReport,
     ImportOptions,
-    Row,
+    add_solution,
     find_base_folder,
+    import_prompt,
     list_images,
-    log_progress,
     map_columns,
     parse_sft_row,
     read_all_rows,
 )
-from haloforge.judge.api.tasks import SftRow, add_solution, get_profile, import_prompt
+from haloforge.judge.api.tasks import Row, SftRow, get_profile, log_progress
 
 
 def describe_file(path: Path, columns: Mapping[str, str] | None = None) -> Iterator[str]:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from haloforge.core.errors import BadInput
 from haloforge.data.hub import fetch_pinned_files
-from haloforge.judge.api.importers import Row
+from haloforge.judge.api.tasks import Row
 
 REPOSITORY = "xiye17/StructuredRegex"
 COMMIT = "7d49aa2a176677fb5a553b05a6ad7d8fc24bc37d"

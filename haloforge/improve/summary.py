@@ -17,7 +17,7 @@ from haloforge.improve.folder import Choice, ImproveFolder, Measurement
 from haloforge.improve.measuring import choose_reported, read_stored
 from haloforge.improve.request import TABLES_KEY, VALUES_KEY
 from haloforge.improve.steps import EXPORT_STEP
-from haloforge.judge.api.tasks import read_prompts
+from haloforge.judge.api.importers import read_prompts
 from haloforge.model.metadata import read_json_object
 from haloforge.progress.columns import format_columns
 from haloforge.run.folders.run import RunFolder

@@ -37,10 +37,10 @@ from haloforge.judge.api.importers import (
     has_only_data,
     list_source_files,
     read_all_rows,
+    write_prompts,
 )
 from haloforge.judge.api.projects import parse_variables
 from haloforge.judge.api.sql import find_snapshot, store_database
-from haloforge.judge.api.tasks import write_prompts
 from haloforge.progress.listeners import work_with_progress
 from haloforge.progress.terminal import show
 from haloforge.run.loop.held_out import MIN_TASKS as UNCUT_TEST_TASKS

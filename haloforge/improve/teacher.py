@@ -19,7 +19,7 @@ from haloforge.improve.job import Job
 from haloforge.improve.request import TeacherRequest
 from haloforge.improve.steps import allow_failure
 from haloforge.jobs import raft
-from haloforge.judge.api.tasks import read_prompts, write_prompts
+from haloforge.judge.api.importers import read_prompts, write_prompts
 from haloforge.judge.api.verdicts import Judge
 from haloforge.progress.terminal import show
 from haloforge.run.folders.run import FORECAST_FILES

@@ -18,7 +18,7 @@ from haloforge.improve.job import Job
 from haloforge.improve.measuring import discard_result
 from haloforge.improve.steps import EXPORT_STEP, TRAIN_STEP, StepFailed, allow_failure
 from haloforge.jobs import raft
-from haloforge.judge.api.tasks import read_prompts, write_prompts
+from haloforge.judge.api.importers import read_prompts, write_prompts
 from haloforge.progress.listeners import format_duration
 from haloforge.progress.terminal import show
 from haloforge.run.folders.run import RunFolder

@@ -30,13 +30,14 @@ from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.importers.guesses.checks import says_no_tests
 from haloforge.judge.importers.guesses.plain import make_plain_row
-from haloforge.judge.importers.sources.files import Row, shorten
+from haloforge.judge.importers.task_files import parse_task
+from haloforge.judge.importers.task_rows import KeepUnread
 from haloforge.judge.judging import FaultCounter, judge_batch, split_into_batches
 from haloforge.judge.kinds import get_kind
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.kinds.reward.verifier import RewardVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.prompts import KeepUnread, parse_task
+from haloforge.judge.tasks.values import Row, shorten
 from haloforge.judge.verdicts import THIS_NODE
 from haloforge.judge.verdicts.cache import VerdictCache, open_verdict_cache
 from haloforge.judge.verifiers import Verifier, check_tasks, get_verifier, verdict

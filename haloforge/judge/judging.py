@@ -15,7 +15,7 @@ from typing import Protocol
 from haloforge.core.errors import RunStopped
 from haloforge.core.records import INFRA_ERROR, SCORED, Answer, VerifyResult
 from haloforge.judge.kinds import get_kind
-from haloforge.judge.tasks.prompts import compute_content_digest
+from haloforge.judge.tasks.writing import compute_content_digest
 from haloforge.judge.verdicts.cache import VerdictCache
 
 MIN_COUNTED_FAULTS = 10

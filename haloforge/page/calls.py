@@ -62,7 +62,7 @@ def judge_pasted(answer: str, language: str = "", tests: str = "", stdin: str = 
 
     A run's verifier settings are not used: they can name code to import, and a folder may be somebody else's.
     """
-    from haloforge.judge.api.tasks import make_answer
+    from haloforge.judge.api.importers import make_answer
     from haloforge.judge.api.verdicts import get_judge
 
     if not answer.strip():

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from haloforge.core.records import Task
-from haloforge.judge.api.importers import Row, find_source
-from haloforge.judge.api.tasks import add_language_hint, format_messages, format_prompt_row, read_prompts
+from haloforge.judge.api.importers import find_source, read_prompts
+from haloforge.judge.api.tasks import Row, add_language_hint, format_messages, format_prompt_row
 from haloforge.judge.api.verifiers import drop_unusable
 
 Sources = str | Path | Sequence[str | Path]

@@ -14,8 +14,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from haloforge.core.records import UNDECIDED, VerifyResult
-from haloforge.judge.api.importers import Row, import_verl_arguments
-from haloforge.judge.api.tasks import get_kind
+from haloforge.judge.api.importers import import_verl_arguments
+from haloforge.judge.api.tasks import Row, get_kind
 from haloforge.rewards.rows import Sources, make_messages, make_task_row, read_tasks
 from haloforge.rewards.settings import RewardSettings
 

@@ -11,7 +11,7 @@ from haloforge.actors import folders
 from haloforge.actors.cluster import connect
 from haloforge.actors.pool import VerifierPool
 from haloforge.core.records import Answer
-from haloforge.judge.tasks.prompts import parse_prompt
+from haloforge.judge.importers.task_files import parse_prompt
 from tests.support.shop import write_database
 
 

@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 
 from haloforge.benchmark import full, job
 from haloforge.jobs import raft
-from haloforge.judge.tasks.answers import RowAnswer
+from haloforge.judge.importers.answer_files import RowAnswer
 from tests.support.cli import app
 from tests.support.whole_runs import command, count_cycles, finish, nothing_left
 

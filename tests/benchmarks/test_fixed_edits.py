@@ -8,8 +8,8 @@ from benchmarks.learning import fixed_edits
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Sample, VerifyResult
 from haloforge.evaluation.rows import make_sample_row, make_verdict_row
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier
-from haloforge.judge.tasks.prompts import parse_prompt
 from tests.support.repairs import make_row
 
 

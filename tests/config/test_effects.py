@@ -34,7 +34,7 @@ from haloforge.hardware.formats import Device
 from haloforge.jobs import raft, sft
 from haloforge.jobs.preparation.raft import prepare_run
 from haloforge.jobs.preparation.sft import prepare_sft
-from haloforge.judge.tasks.prompts import EVALUATION_KEY
+from haloforge.judge.tasks.fields import EVALUATION_KEY
 from haloforge.judge.verifiers import get_verifier
 from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.run import RunFolder

@@ -18,8 +18,8 @@ from haloforge.core.errors import BadInput
 from haloforge.core.escapes import escape_control_characters, format_json, quote_text
 from haloforge.core.paths import find_input
 from haloforge.core.strict_yaml import format_yaml
-from haloforge.judge.importers.sources.files import shorten
 from haloforge.judge.tasks.prompts import read_prompts
+from haloforge.judge.tasks.values import shorten
 
 SCRIPTS = (
     "杭州\u3000東京",

@@ -6,7 +6,9 @@ from dataclasses import replace
 
 from typer.testing import CliRunner
 
-from haloforge.judge.tasks.prompts import parse_prompt, read_prompts, write_prompts
+from haloforge.judge.importers.foreign_rows import write_prompts
+from haloforge.judge.importers.task_files import parse_prompt
+from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import get_verifier
 from tests.support.cli import app
 

@@ -23,7 +23,8 @@ from haloforge.demo.build import LanguageDemo, Recipe, build_data_files, choose_
 from haloforge.demo.kinds import TASK_KINDS
 from haloforge.demo.languages import PYTHON, PYTHON_FORGING, C
 from haloforge.jobs.preparation.raft import prepare_run
-from haloforge.judge.tasks.prompts import parse_prompt, read_prompts
+from haloforge.judge.importers.task_files import parse_prompt
+from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import GCCVerifier, get_verifier, verdict
 from haloforge.model.rendering import load_tokenizer
 from haloforge.run.folders.run import RunFolder

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier
-from haloforge.judge.tasks.prompts import parse_prompt
 from haloforge.run.folders.run import RunFolder
 from tests.support.markdown import BLOCK
 from tests.support.paths import ROOT

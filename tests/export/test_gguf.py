@@ -18,7 +18,7 @@ from haloforge.core.records import Case, Sample, Task, VerifyResult
 from haloforge.evaluation.rows import make_sample_row, make_verdict_row
 from haloforge.export import gguf, job, llama_cpp
 from haloforge.export.modelfile import build_modelfile
-from haloforge.judge.tasks.prompts import write_prompts
+from haloforge.judge.importers.foreign_rows import write_prompts
 from haloforge.model.checkpoint import find_model
 from haloforge.model.infill import INFILL_FORMATS
 from haloforge.model.rendering import load_tokenizer

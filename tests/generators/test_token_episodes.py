@@ -13,7 +13,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import ENVIRONMENT_LOST, TOO_MANY_CALLS, Sample, SampleRequest
 from haloforge.evaluation.rows import make_sample_row, parse_sample_row
 from haloforge.generators.token_episodes import EpisodeGenerator
-from haloforge.judge.tasks.prompts import parse_prompt
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.tools.results import ToolResult
 from haloforge.judge.tools.worker import EnvironmentReport
 from haloforge.model.rendering import load_tokenizer, render_task

@@ -12,7 +12,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.jobs.preparation.references import collect_references
-from haloforge.judge.tasks.prompts import parse_prompt
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.verifiers import get_verifier
 from haloforge.model.rendering import load_tokenizer, render_prompt
 from tests.support.in_sandboxes import needs

@@ -15,7 +15,8 @@ from haloforge.jobs.preparation.leaks import drop_leaked_rows, drop_leaks, find_
 from haloforge.jobs.preparation.split import draw_split, find_unused
 from haloforge.jobs.preparation.tasks import choose_tasks, read_all_tasks
 from haloforge.jobs.preparation.unfit_tasks import Earlier, drop_unfit_tasks
-from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.judge.importers.foreign_rows import write_prompts
+from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.run.folders.statistics import make_split, make_statistics
 from tests.data.test_overlap import QUESTIONS, SCHEMA

@@ -15,9 +15,10 @@ from haloforge.jobs.preparation.raft import prepare_run
 from haloforge.jobs.preparation.references import collect_references
 from haloforge.jobs.preparation.sft import prepare_sft
 from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, read_few_shot
-from haloforge.judge.importers.conversations import parse_sft_row
+from haloforge.judge.importers.conversations.rows import parse_sft_row
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.messages import format_server_messages
-from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.model.rendering import load_tokenizer, render_task
 from haloforge.model.tool_results import ResultEncoder
 from haloforge.trainer.batches import IGNORED_LABEL, collate

@@ -12,7 +12,9 @@ from PIL import Image
 from haloforge.core.errors import BadInput
 from haloforge.judge import images
 from haloforge.judge.images import open_image, read_image_size
-from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt, read_prompts
+from haloforge.judge.importers.task_files import parse_prompt
+from haloforge.judge.tasks.prompts import read_prompts
+from haloforge.judge.tasks.writing import format_prompt_row
 
 
 @pytest.fixture

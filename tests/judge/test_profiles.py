@@ -10,10 +10,12 @@ import pytest
 from haloforge.core.errors import BadInput
 from haloforge.data.stats import describe_file
 from haloforge.judge.compare import find_rule, matches_expected
-from haloforge.judge.importers.conversations import parse_sft_row
+from haloforge.judge.importers.conversations.rows import parse_sft_row
+from haloforge.judge.importers.task_files import add_solution
 from haloforge.judge.judge import close_judges, get_judge
 from haloforge.judge.profiles import C_DEMO, GEOQUERY, PROFILES
-from haloforge.judge.tasks.prompts import add_solution, compute_content_digest, format_prompt_row, parse_task
+from haloforge.judge.tasks.prompts import parse_task
+from haloforge.judge.tasks.writing import compute_content_digest, format_prompt_row
 from tests.support.set_rows import FUNCTION_ROWS, MESSAGES, PROGRAM_ROWS
 
 CASES = [("4\n", "8\n")]

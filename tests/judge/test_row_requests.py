@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.tasks.answers import parse_answer
-from haloforge.judge.tasks.prompts import format_prompt_row, parse_task, read_prompts
+from haloforge.judge.importers.answer_files import parse_answer
+from haloforge.judge.tasks.prompts import parse_task, read_prompts
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.judge.verifiers import get_verifier
 from tests.support.in_sandboxes import needs
 

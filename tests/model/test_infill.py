@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from haloforge.core.records import Form, Place, Task
-from haloforge.judge.importers.conversations import parse_sft_row
+from haloforge.judge.importers.conversations.rows import parse_sft_row
 from haloforge.judge.kinds import get_form
-from haloforge.judge.tasks.prompts import format_prompt_row
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.model.infill import INFILL_FORMATS, find_infill_format
 from haloforge.model.rendering import find_stop_token_ids, render_example, render_prompt
 from tests.support.tiny_models import build_tokenizer

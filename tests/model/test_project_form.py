@@ -13,9 +13,9 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Place, Sample, Task, Turn
 from haloforge.engine.requests import cut_sample
 from haloforge.jobs.preparation.sft import prepare_sft
-from haloforge.judge.importers.conversations import parse_sft_row
+from haloforge.judge.importers.conversations.rows import parse_sft_row
 from haloforge.judge.kinds import get_form
-from haloforge.judge.tasks.prompts import format_prompt_row
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.infill import INFILL_FORMATS
 from haloforge.model.project_form import decide_form, record_form

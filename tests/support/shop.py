@@ -6,7 +6,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from haloforge.judge.tasks.prompts import parse_prompt
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.verifiers import get_verifier
 
 COUNT_UP = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)"

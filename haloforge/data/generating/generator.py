@@ -20,7 +20,8 @@ from haloforge.data.generating.rejections import Rejections
 from haloforge.data.generating.topics import TopicSpec
 from haloforge.data.likeness import MIN_SIMILARITY, jaccard_similarity, list_ngrams
 from haloforge.judge.api.answers import LANGUAGES, extract_code
-from haloforge.judge.api.tasks import format_prompt_row, parse_prompt
+from haloforge.judge.api.importers import parse_prompt
+from haloforge.judge.api.tasks import format_prompt_row
 from haloforge.judge.api.verdicts import Judge
 from haloforge.model.server.workers import run_workers
 from haloforge.progress.listeners import show_progress

@@ -39,8 +39,8 @@ from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.sampling import RolloutRunner
 from haloforge.generators.base import NoAnswer, make_sample
 from haloforge.judge.api.answers import extract_code
-from haloforge.judge.api.importers import EVALUATION_KEY
 from haloforge.judge.api.tasks import (
+    EVALUATION_KEY,
     Layout,
     finish_prompt,
     format_messages,

@@ -17,9 +17,9 @@ from haloforge.core.ownership import has_only_rows, require_own_file
 from haloforge.core.records import Task
 from haloforge.data.mining.trials import Refusal
 from haloforge.data.reasons import Reasons
-from haloforge.judge.api.importers import Row, rebase_project
+from haloforge.judge.api.importers import rebase_project
 from haloforge.judge.api.projects import Project, read_project, write_project
-from haloforge.judge.api.tasks import format_prompt_row
+from haloforge.judge.api.tasks import Row, format_prompt_row
 from haloforge.migrations.mining import has_project_in_row
 
 PROGRESS_FILE = "progress.jsonl"

@@ -14,8 +14,15 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task, Turn
 from haloforge.judge.api.answers import find_fenced_blocks, parse_language, shows_thought
-from haloforge.judge.api.importers import find_source, parse_turns, read_source_rows, split_reference, split_tool_turns
-from haloforge.judge.api.tasks import SftRow, add_solution, get_form, get_kind
+from haloforge.judge.api.importers import (
+    add_solution,
+    find_source,
+    parse_turns,
+    read_source_rows,
+    split_reference,
+    split_tool_turns,
+)
+from haloforge.judge.api.tasks import SftRow, get_form, get_kind
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.rendering import load_tokenizer, render_example, render_task
 from haloforge.model.tool_results import ResultEncoder

@@ -24,8 +24,16 @@ from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.jobs.preparation.initial_tasks import InitialTasks
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.split import add_test_set, draw_split, drop_seen_tasks, find_seen_tasks
-from haloforge.judge.api.importers import EVALUATION_KEY, FieldReport, KeepUnread, find_source, read_sft_rows
-from haloforge.judge.api.tasks import BadRows, Untested, read_prompts, refuse_evaluation_data
+from haloforge.judge.api.importers import (
+    FieldReport,
+    KeepUnread,
+    Untested,
+    find_source,
+    read_prompts,
+    read_sft_rows,
+    refuse_evaluation_data,
+)
+from haloforge.judge.api.tasks import EVALUATION_KEY, BadRows
 from haloforge.judge.api.verifiers import choose_unread
 from haloforge.run.folders.run import TEST_SET, VALIDATION_SET
 from haloforge.run.folders.statistics import Split

@@ -26,27 +26,20 @@ if TYPE_CHECKING:
         make_call_id,
     )
     from haloforge.judge.profiles import C_DEMO, FUNCTION_ENDS, GEOQUERY, PYTHON_STOP, get_profile
-    from haloforge.judge.tasks.answers import RowAnswer, UnusableRow, make_answer, read_answers
     from haloforge.judge.tasks.bad_rows import BadRows, EarlyNotice
-    from haloforge.judge.tasks.hints import add_language_hint, join_visible_text, remove_language_hint
-    from haloforge.judge.tasks.prompts import (
-        Untested,
-        add_solution,
+    from haloforge.judge.tasks.fields import EVALUATION_KEY
+    from haloforge.judge.tasks.hints import (
+        add_language_hint,
+        add_starter,
         finish_prompt,
-        import_prompt,
+        join_visible_text,
         name_function,
-        parse_prompt,
-        parse_task,
-        read_prompts,
-        refuse_evaluation_data,
+        remove_language_hint,
     )
+    from haloforge.judge.tasks.progress import log_progress
     from haloforge.judge.tasks.rows import read_row, write_row
     from haloforge.judge.tasks.sft_rows import SftRow
-    from haloforge.judge.tasks.writing import (
-        compute_content_digest,
-        format_placeless_row,
-        format_prompt_row,
-        write_prompts,
-    )
+    from haloforge.judge.tasks.values import Row, convert_types
+    from haloforge.judge.tasks.writing import compute_content_digest, format_placeless_row, format_prompt_row
 else:
     __getattr__ = import_on_use(__file__)

@@ -11,9 +11,9 @@ from pathlib import Path
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.judge.importers.field_use import FieldRecord
-from haloforge.judge.importers.guesses.field_names import CHECK_FIELDS, OWN_FIELDS
 from haloforge.judge.importers.guesses.final_answers import ANSWER_FIELDS
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.tasks.fields import CHECK_FIELDS, OWN_FIELDS
+from haloforge.judge.tasks.values import Row
 
 Columns = Mapping[str, str]
 

@@ -1,13 +1,14 @@
-"""Reads rows as they were written, for commands that count, select or copy them instead of making tasks."""
+"""Reads rows as they were written, for commands that count, select or copy them, and writes such rows of tasks."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import ImageFile
+from haloforge.core.files import format_json_line, replace_file
+from haloforge.core.records import ImageFile, Task
 from haloforge.judge.importers.columns import Columns, check_columns, map_columns, refuse_missing_columns
 from haloforge.judge.importers.folders.layouts import has_tasks, read_folder
 from haloforge.judge.importers.guesses.images import parse_images, rebase_paths
@@ -15,9 +16,11 @@ from haloforge.judge.importers.guesses.projects import hide_project_keys, rebase
 from haloforge.judge.importers.guesses.sql import rebase_database
 from haloforge.judge.importers.shapes import find_set_format, report_sets
 from haloforge.judge.importers.shapes.image_questions import gather_images
-from haloforge.judge.importers.sources.files import PlacedRow, Row
+from haloforge.judge.importers.sources.files import PlacedRow
 from haloforge.judge.importers.sources.sources import find_base_folder, read_source_rows
 from haloforge.judge.tasks.bad_rows import BadRows
+from haloforge.judge.tasks.values import Row
+from haloforge.judge.tasks.writing import format_prompt_row
 
 
 def read_all_rows(path: Path, columns: Columns | None = None) -> list[Row]:
@@ -63,3 +66,14 @@ def rebase_row(row: Row, folder: Path, file: Path) -> Row:
 
 def list_images(row: Row, folder: Path) -> tuple[ImageFile, ...]:
     return parse_images(gather_images(row), folder)
+
+
+def write_prompts(path: str | Path, tasks: Iterable[Task]) -> None:
+    """Write one row per task, atomically."""
+    with replace_file(Path(path)) as file:
+        for task in tasks:
+            row = rebase_project(format_prompt_row(task), Path(), Path(path))
+            row = rebase_database(row, Path(), Path(path))
+            if not task.has_checks:
+                row = row | {"tests_kind": "compile_only"}
+            file.write(format_json_line(row))

@@ -11,8 +11,8 @@ from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Task
 from haloforge.judge.importers.guesses.messages import is_conversation, parse_turns
 from haloforge.judge.importers.shapes import find_set_format
-from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.profiles import get_profile
+from haloforge.judge.tasks.values import Row
 
 TASK_KEYS = ("task_id", "prompt_id", "id")
 """The keys by which a row names its task. `id` may also be the answer's own id."""

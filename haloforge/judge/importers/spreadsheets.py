@@ -19,10 +19,11 @@ from haloforge.judge.importers.columns import Columns, check_columns, map_column
 from haloforge.judge.importers.guesses.fields import read_name
 from haloforge.judge.importers.guesses.sql import QUERY_FIELDS
 from haloforge.judge.importers.sources import sheets
-from haloforge.judge.importers.sources.files import PlacedRow, Row
+from haloforge.judge.importers.sources.files import PlacedRow
 from haloforge.judge.importers.sources.sources import read_source_rows
 from haloforge.judge.kinds.sql.prompting import add_hint
 from haloforge.judge.kinds.sql.text import mask
+from haloforge.judge.tasks.values import Row
 
 log = logging.getLogger("haloforge")
 

@@ -20,15 +20,15 @@ from haloforge.judge.importers import shapes
 from haloforge.judge.importers.columns import Columns, map_columns
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses import checks, fields, final_answers, images, questions, sql
-from haloforge.judge.importers.guesses.field_names import EVALUATION_KEY, OWN_FIELDS
 from haloforge.judge.importers.guesses.line_repairs import REPAIR_FIELDS, import_repair
-from haloforge.judge.importers.guesses.plain import convert_types, drop_table_nulls, make_plain_row
+from haloforge.judge.importers.guesses.plain import drop_table_nulls, make_plain_row
 from haloforge.judge.importers.guesses.projects import hide_project_keys, import_place
 from haloforge.judge.importers.guesses.unread_tests import UnreadTests, find_own_name, refuse_blank_answer
 from haloforge.judge.importers.shapes.image_questions import name_images
-from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.kinds import list_kind_names, list_kinds
 from haloforge.judge.profiles import PROFILES
+from haloforge.judge.tasks.fields import EVALUATION_KEY, OWN_FIELDS
+from haloforge.judge.tasks.values import Row, convert_types
 
 KeepUnread = bool | Literal["all"]
 """How much of a row is left to a custom verifier.

@@ -12,7 +12,8 @@ from haloforge.core.texts import decode_text
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.guesses.checks import CASE_FIELDS
 from haloforge.judge.importers.guesses.sql import rebase_database
-from haloforge.judge.importers.sources.files import Row, is_row_file, parse_structure, read_rows
+from haloforge.judge.importers.sources.files import is_row_file, parse_structure, read_rows
+from haloforge.judge.tasks.values import Row
 
 _ESCAPED = {r"\n": "\n", r"\t": "\t", r"\r": "\r", r"\\": "\\"}
 

@@ -7,9 +7,9 @@ from typing import Any
 
 from haloforge.core.records import MATH
 from haloforge.judge.importers.guesses.final_answers import read_ground_truth
-from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.importers.shapes import find_set_format
-from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.judge.importers.sources.files import parse_structure
+from haloforge.judge.tasks.values import Row, convert_types
 
 _VERL_INFO_KEYS = ("num_turns", "rollout_reward_scores")
 """The keys that verl adds to `extra_info`."""

@@ -1,1 +1,1 @@
-"""Reads rows into tasks (a prompt and its checks), and compares outputs with the expected ones."""
+"""Converts between tasks and haloforge's own rows, strictly, and finishes their prompts. Nothing here guesses."""

@@ -1,4 +1,4 @@
-"""Tells the model in which language to answer, if its prompt does not."""
+"""Tells the model which language and function its answer must have, if its prompt does not."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from dataclasses import replace
 from haloforge.core.records import Task
 from haloforge.judge.answers.detect import detect_language, detect_tests_language, parse_language
 from haloforge.judge.answers.extract import extract_code
-from haloforge.judge.importers.guesses.field_names import EVALUATION_KEY
 from haloforge.judge.kinds import get_form
 from haloforge.judge.languages import LANGUAGES, get_title
+from haloforge.judge.tasks.fields import EVALUATION_KEY
 
 _DEMO_FIELDS = {"kind", "a", "b"}
 _DEMO_ID = re.compile(r"[a-z_]+-[0-9a-f]{8}")
@@ -21,6 +21,31 @@ _LANGUAGE_PATTERNS = {
     name: language.named_by.replace("CODE", _CODE_NOUN) for name, language in LANGUAGES.items() if language.named_by
 }
 """For each language, a pattern for the words that name it in a text."""
+
+
+def finish_prompt(
+    task: Task, languages: Collection[str] = (), system_prompt: str | None = None, hidden: Collection[str] = ()
+) -> Task:
+    """Return the task as a model is asked it: with the language and the function that its answer must have.
+
+    Args:
+        languages: the languages that the verifier takes.
+        system_prompt: the job's, which may name the language.
+        hidden: the form of the job's prompts. With `language` in it, no language is added.
+    """
+    task = name_function(task)
+    return task if "language" in hidden else add_language_hint(task, languages, system_prompt)
+
+
+def name_function(task: Task) -> Task:
+    """Return the task with its function's signature added to the prompt, if its dataset leaves that out."""
+    starter = task.origin.starter
+    return task if starter in task.text else replace(task, text=add_starter(task.text, starter))
+
+
+def add_starter(text: str, starter: str) -> str:
+    """Append the starter code, if there is any, to the prompt."""
+    return f"{text}\n\n```python\n{starter.rstrip()}\n```" if starter.strip() else text
 
 
 def add_language_hint(task: Task, languages: Collection[str], system_prompt: str | None = None) -> Task:

@@ -13,11 +13,11 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Checker, ImageFile, Origin, Task, ToolCall, ToolUse, Turn
-from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.kinds import get_kind, list_kinds
 from haloforge.judge.messages import format_messages
 from haloforge.judge.tasks import packing
 from haloforge.judge.tasks.strict import drop_missing, take, take_list, take_record
+from haloforge.judge.tasks.values import Row
 
 _PLAIN_FIELDS = {
     "language": str, "entry_point": str, "time_limit_s": float, "memory_mb": int, "compare": str,

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.importers.sources.files import shorten
+from haloforge.judge.tasks.values import shorten
 
 _TYPE_NAMES = {
     str: "a text", int: "a whole number", float: "a number", bool: "true or false", list: "a list", dict: "an object",

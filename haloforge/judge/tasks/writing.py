@@ -4,21 +4,15 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterable
 from dataclasses import replace
-from pathlib import Path
 
-from haloforge.core.files import format_json_line, replace_file
 from haloforge.core.records import Task, Turn
-from haloforge.judge.importers.guesses.field_names import OWN_FIELDS
-from haloforge.judge.importers.guesses.projects import rebase_project
-from haloforge.judge.importers.guesses.sql import rebase_database
-from haloforge.judge.importers.guesses.stated_output import find_stated_output
-from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.kinds import get_kind
 from haloforge.judge.kinds.record import Layout
 from haloforge.judge.messages import format_messages
+from haloforge.judge.tasks.fields import OWN_FIELDS
 from haloforge.judge.tasks.rows import write_content
+from haloforge.judge.tasks.values import Row
 
 _UNWRITTEN_KEYS = ("before", "tool_turns", "reference_turns", "tools", "scorer", "asked_as")
 """The turns are a part of `prompt` and `reference`, tools and scorer are in the metadata, and a job sets the last."""
@@ -47,26 +41,19 @@ def _format_fields(task: Task, by_digest: bool = False) -> Row:
 
     if kind.layout in (Layout.OUTSIDE, Layout.UNTESTED) or kind.is_scored:  # these are inferred when reading
         del row["tests_kind"]
-    if "expected_output" in row and find_stated_output(task.metadata, task.tests) is not None:
-        del row["expected_output"]
+    if "expected_output" in row and row["expected_output"] in map(_join_lines, task.metadata.values()):
+        del row["expected_output"]  # the field that it was read from is in the metadata
     return row
+
+
+def _join_lines(value: object) -> str:
+    return "\n".join(map(str, value)) if isinstance(value, list) else str(value)
 
 
 def _add_metadata(row: Row, task: Task) -> Row:
     if get_kind(task).is_scored:
         return task.metadata | row
     return {name: value for name, value in task.metadata.items() if name not in OWN_FIELDS} | row
-
-
-def write_prompts(path: str | Path, tasks: Iterable[Task]) -> None:
-    """Write one row per task, atomically."""
-    with replace_file(Path(path)) as file:
-        for task in tasks:
-            row = rebase_project(format_prompt_row(task), Path(), Path(path))
-            row = rebase_database(row, Path(), Path(path))
-            if not task.has_checks:
-                row = row | {"tests_kind": "compile_only"}
-            file.write(format_json_line(row))
 
 
 def generate_id(task: Task) -> str:

@@ -11,8 +11,8 @@ from types import NoneType
 from typing import Any, NamedTuple
 
 from haloforge.core.records import ToolCall
-from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.kinds.reward.contracts import wait_for
+from haloforge.judge.tasks.values import convert_types
 from haloforge.judge.tools.parameters import BadArguments
 
 # The ways in which a call fails.

@@ -17,7 +17,7 @@ from haloforge.core.errors import HaloforgeError, RunStopped
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task, ToolCall
 from haloforge.judge.kinds import get_kind
-from haloforge.judge.tasks.prompts import format_prompt_row
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.judge.tools.built_in import BuiltInTools
 from haloforge.judge.tools.definitions import ToolSettings
 from haloforge.judge.tools.results import ERROR, TIMEOUT, ToolResult, call_tool, report_failure

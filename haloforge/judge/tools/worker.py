@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 from haloforge.core.errors import HaloforgeError, RunStopped
 from haloforge.core.records import ToolCall
 from haloforge.core.secrecy import hide_secrets
-from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.kinds.reward.contracts import wait_for
+from haloforge.judge.tasks.values import convert_types
 from haloforge.judge.tools.definitions import ENVIRONMENT_COLUMN, ToolSettings, UsersTools, list_methods
 from haloforge.judge.tools.leaks import LeakDetector
 from haloforge.judge.tools.parameters import Parameters

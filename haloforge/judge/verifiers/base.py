@@ -32,10 +32,10 @@ from haloforge.core.records import INFRA_ERROR, Answer, Task, VerifyResult
 from haloforge.core.secrecy import hide_secrets
 from haloforge.judge import sandbox
 from haloforge.judge.answers import extract
-from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.kinds import get_kind
 from haloforge.judge.kinds.reward.contracts import wait_for
 from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.tasks.values import convert_types
 from haloforge.judge.verifiers.limits import compute_wall_limit_s
 
 log = logging.getLogger("haloforge")

@@ -16,6 +16,7 @@ from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.records import Case, Checker, Task, VerifyResult
 from haloforge.core.secrecy import note_secrets
 from haloforge.judge.answers.detect import languages_of
+from haloforge.judge.importers.task_rows import KeepUnread
 from haloforge.judge.kinds import get_kind, group_by_kind
 from haloforge.judge.kinds.answer.mathematics import MathVerifier
 from haloforge.judge.kinds.answer.vision import VisionVerifier
@@ -34,7 +35,6 @@ from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.languages import get_title
 from haloforge.judge.languages.powershell.verifier import PowerShellVerifier
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.prompts import KeepUnread
 from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.arguments import convert_arguments, list_parameters
 from haloforge.judge.verifiers.auto import MultiLanguageVerifier, make_delegate

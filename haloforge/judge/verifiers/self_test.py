@@ -11,6 +11,7 @@ from pathlib import Path
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.records import Case, LineRepair, Solution, Task, VerifyResult
+from haloforge.judge.importers.task_files import parse_task
 from haloforge.judge.kinds.answer.mathematics import MathVerifier
 from haloforge.judge.kinds.answer.vision import VisionVerifier
 from haloforge.judge.kinds.answer.vision.reading import find_reader
@@ -21,7 +22,6 @@ from haloforge.judge.kinds.python.verifier import PythonTests, pytest_version
 from haloforge.judge.kinds.sql.verifier import SqlVerifier
 from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.languages.powershell.verifier import PowerShellVerifier, read_parser_versions
-from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.verifiers import VERIFIERS, get_verifier
 from haloforge.judge.verifiers.base import Verifier, make_printable
 from haloforge.judge.verifiers.toolchain import has_tool, read_versions, suggest_installation

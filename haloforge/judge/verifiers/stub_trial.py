@@ -24,10 +24,10 @@ from haloforge.judge.answers.assemble.parts import list_called_names
 from haloforge.judge.answers.lexing import find_identifiers, mask_literals
 from haloforge.judge.answers.names import Declared, list_declared
 from haloforge.judge.answers.stubs import Stubs, find_stubbing, write_stubs
-from haloforge.judge.importers.sources.files import log_progress
 from haloforge.judge.kinds import get_kind
 from haloforge.judge.kinds.record import Layout
 from haloforge.judge.languages.record import Stubbing
+from haloforge.judge.tasks.progress import log_progress
 from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.builds import find_begun_code
 from haloforge.judge.verifiers.once import OncePerKey

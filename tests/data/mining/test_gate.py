@@ -9,7 +9,8 @@ import pytest
 from typer.testing import CliRunner
 
 from haloforge.data.mining import gate
-from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.judge.importers.foreign_rows import write_prompts
+from haloforge.judge.tasks.prompts import read_prompts
 from tests.support.cli import app
 from tests.support.in_sandboxes import needs
 from tests.support.project_hacks import PROJECTS

@@ -22,7 +22,7 @@ from haloforge.judge.judge import Judge
 from haloforge.judge.kinds import get_family
 from haloforge.judge.kinds.project.stored import read_project
 from haloforge.judge.languages.python.project.suite import PythonSuite
-from haloforge.judge.tasks.prompts import format_prompt_row
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.judge.verifiers import get_verifier
 from tests.support.cli import app
 from tests.support.in_sandboxes import wait_until

@@ -9,7 +9,8 @@ from haloforge.judge.importers.field_use import FieldReport
 from haloforge.judge.importers.spreadsheets import import_spreadsheet
 from haloforge.judge.kinds import list_kinds
 from haloforge.judge.kinds.record import Kind
-from haloforge.judge.tasks.prompts import format_prompt_row, parse_task, read_prompts
+from haloforge.judge.tasks.prompts import parse_task, read_prompts
+from haloforge.judge.tasks.writing import format_prompt_row
 from tests.support.cli import app
 from tests.support.set_rows import FUNCTION_ROWS, PROGRAM_ROWS
 

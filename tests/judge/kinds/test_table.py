@@ -13,11 +13,12 @@ import pytest
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Case, Database, LineRepair, Place, Solution, Task
 from haloforge.judge import kinds
+from haloforge.judge.importers.foreign_rows import write_prompts
 from haloforge.judge.judge import Judge
 from haloforge.judge.kinds import get_form, get_kind, list_kinds
-from haloforge.judge.tasks.prompts import finish_prompt, parse_task, read_prompts
+from haloforge.judge.tasks.hints import finish_prompt
+from haloforge.judge.tasks.prompts import parse_task, read_prompts
 from haloforge.judge.tasks.rows import read_row, write_row
-from haloforge.judge.tasks.writing import write_prompts
 from haloforge.judge.verifiers.cache_keys import serialise_deciding_fields
 from tests.docs.test_walkthroughs import NAMED, chapter
 from tests.support.paths import ROOT

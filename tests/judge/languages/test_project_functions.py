@@ -9,10 +9,10 @@ import pytest
 
 from haloforge.core.errors import BadInput
 from haloforge.judge.answers.assemble.gaps import GAPS
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.languages.go import environment as go
 from haloforge.judge.languages.go.project import is_built
 from haloforge.judge.languages.rust import environment as rust
-from haloforge.judge.tasks.prompts import parse_prompt
 from haloforge.judge.verifiers import get_verifier
 from tests.support.in_sandboxes import needs
 

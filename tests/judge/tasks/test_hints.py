@@ -1,8 +1,8 @@
 import pytest
 
 from haloforge.core.records import Case, Origin, Task
-from haloforge.judge.tasks.hints import add_language_hint, find_unnamed_language
-from haloforge.judge.tasks.prompts import finish_prompt, parse_task
+from haloforge.judge.tasks.hints import add_language_hint, find_unnamed_language, finish_prompt
+from haloforge.judge.tasks.prompts import parse_task
 
 CASES = (Case("4\n", "8\n"),)
 GCC = ("c", "cpp")

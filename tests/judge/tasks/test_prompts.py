@@ -15,14 +15,10 @@ from hypothesis import strategies as st
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Case, Checker, Task, Turn
-from haloforge.judge.importers.conversations import parse_sft_row
-from haloforge.judge.tasks.prompts import (
-    compute_content_digest,
-    format_prompt_row,
-    parse_task,
-    read_prompts,
-    write_prompts,
-)
+from haloforge.judge.importers.conversations.rows import parse_sft_row
+from haloforge.judge.importers.foreign_rows import write_prompts
+from haloforge.judge.tasks.prompts import parse_task, read_prompts
+from haloforge.judge.tasks.writing import compute_content_digest, format_prompt_row
 from tests.support.public_sets import read_public_set
 
 NAMES = (

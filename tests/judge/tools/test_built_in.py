@@ -10,9 +10,9 @@ import pytest
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, ToolCall
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.judge import Judge
 from haloforge.judge.kinds.sql import databases
-from haloforge.judge.tasks.prompts import parse_prompt
 from haloforge.judge.tools.built_in import BuiltInTools
 from haloforge.judge.tools.results import call_tool
 from tests.support.in_sandboxes import needs

@@ -13,7 +13,7 @@ import pytest
 
 from haloforge.core.errors import RunStopped
 from haloforge.core.records import ToolCall
-from haloforge.judge.tasks.prompts import parse_prompt
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.tools.definitions import ToolSettings
 from haloforge.judge.tools.runner import ToolRunner
 

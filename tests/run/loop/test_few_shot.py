@@ -11,8 +11,9 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Place, Task, Turn
 from haloforge.jobs.preparation.leaks import refuse_leaked_answers
 from haloforge.jobs.preparation.tasks import add_few_shot, read_few_shot
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.kinds import get_form
-from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.run.reports import report
 from tests.support.fake_runs import HELD_OUT, TRAINED, make_run, play
 from tests.support.fakes import FakeGenerator

@@ -34,13 +34,11 @@ from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
 )
 from haloforge.judge.importers.shapes import find_set_format, report_sets
-from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.importers.sources.sources import fetch_if_on_hub, find_base_folder, read_source_rows
-from haloforge.judge.tasks.prompts import (
-    EVALUATION_KEY,
-    refuse_evaluation_data,
-)
+from haloforge.judge.importers.task_files import refuse_evaluation_data
+from haloforge.judge.tasks.fields import EVALUATION_KEY
 from haloforge.judge.tasks.sft_rows import SftRow
+from haloforge.judge.tasks.values import Row
 
 __all__ = ["parse_sft_row", "read_sft_rows"]
 

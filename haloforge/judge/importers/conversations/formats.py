@@ -17,7 +17,8 @@ from haloforge.judge.importers.guesses.messages import (
     read_weight,
 )
 from haloforge.judge.importers.guesses.templates import remove_end_mark, unwrap_prompt
-from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
+from haloforge.judge.importers.sources.files import parse_structure
+from haloforge.judge.tasks.values import Row, shorten
 
 EXPECTED_FORMS = (
     'expected "messages", "prompt" and "completion", or "text" (docs/guides/fine-tuning.md has all forms), or name '

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from haloforge.core.records import COMPILED, PASSED, SCORED, STATUSES, UNDECIDED
-from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.judge.importers.sources.files import parse_structure
+from haloforge.judge.tasks.values import Row
 
 _PREFIXES = r"(?:(?:is|has|was|all|tests?|unit_tests?|answer|solution|response|code|exec|execution|eval|final)_)*"
 """Matches the prefixes of a label column's name, such as `all_tests_` in `all_tests_passed`."""

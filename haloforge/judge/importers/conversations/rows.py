@@ -27,17 +27,15 @@ from haloforge.judge.importers.guesses.questions import add_context, read_contex
 from haloforge.judge.importers.guesses.sql import is_sql_row
 from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS, parse_schemas
 from haloforge.judge.importers.shapes import find_set_format
-from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.judge.importers.sources.files import parse_structure
+from haloforge.judge.importers.task_files import add_solution, import_task
 from haloforge.judge.importers.task_rows import ImportOptions
 from haloforge.judge.kinds import get_form, get_kind
 from haloforge.judge.messages import THOUGHT_FIELDS, add_thought, format_messages
-from haloforge.judge.tasks.prompts import (
-    add_solution,
-    format_prompt_row,
-    import_task,
-    name_function,
-)
+from haloforge.judge.tasks.hints import name_function
 from haloforge.judge.tasks.sft_rows import SftRow
+from haloforge.judge.tasks.values import Row
+from haloforge.judge.tasks.writing import format_prompt_row
 
 TrainOn = Literal["all", "last"]
 NO_QUESTION = re.compile(r"[\s.?_–—-]*|\s*(?:n/a|nan|none|null)\s*", re.I)

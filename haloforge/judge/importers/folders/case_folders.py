@@ -10,7 +10,7 @@ from pathlib import Path
 
 from haloforge.core.errors import BadInput
 from haloforge.judge.importers.folders.folder_files import find_language, read_cases, read_references, read_statement
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.tasks.values import Row
 
 _INPUT_WORD = re.compile(r"(?<![a-z])in(?:put)?(?P<plural>s)?(?![a-z])", re.I)
 """Matches the word that marks an input: `1.in`, `input01.txt`, `inputs/a.txt`."""

@@ -10,7 +10,8 @@ from pathlib import Path
 from haloforge.core.errors import BadInput
 from haloforge.core.texts import decode_text, read_text
 from haloforge.judge.answers.detect import parse_language
-from haloforge.judge.importers.sources.files import MAX_ROW_BYTES, Row
+from haloforge.judge.importers.sources.files import MAX_ROW_BYTES
+from haloforge.judge.tasks.values import Row
 
 MAX_FOLDER_FILES = 1_000_000
 _PREFERRED_LANGUAGES = ("cpp", "c", "python")

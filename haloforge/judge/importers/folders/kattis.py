@@ -21,8 +21,8 @@ from haloforge.judge.importers.folders.folder_files import (
     refuse_gaps,
 )
 from haloforge.judge.importers.folders.kattis_statements import fill_constants, write_prompt
-from haloforge.judge.importers.sources.files import Row, shorten
 from haloforge.judge.languages.gnu.includes import list_includes
+from haloforge.judge.tasks.values import Row, shorten
 
 PACKAGE_CONFIG = "problem.yaml"
 _UNSUPPORTED_KINDS = ("interactive", "multi-pass", "submit-answer", "score")

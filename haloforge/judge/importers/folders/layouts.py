@@ -9,7 +9,8 @@ from pathlib import Path
 from haloforge.core.errors import BadInput
 from haloforge.judge.importers.folders import case_folders, exercism, kattis
 from haloforge.judge.importers.folders.folder_files import drop_aliases, explain_gap, list_files, refuse_gaps
-from haloforge.judge.importers.sources.files import OnBad, PlacedRow, Row, is_row_file
+from haloforge.judge.importers.sources.files import OnBad, PlacedRow, is_row_file
+from haloforge.judge.tasks.values import Row
 
 
 def read_folder(root: Path, on_bad: OnBad) -> Iterator[PlacedRow]:

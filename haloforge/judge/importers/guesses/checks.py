@@ -15,9 +15,9 @@ from haloforge.judge.importers.guesses import fields
 from haloforge.judge.importers.guesses.further_tests import add_further_tests
 from haloforge.judge.importers.guesses.stated_output import find_stated_output
 from haloforge.judge.importers.guesses.unread_tests import find_unfilled_field, refuse_unread_tests
-from haloforge.judge.importers.sources.files import Row, shorten
 from haloforge.judge.kinds import list_kind_names
 from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.tasks.values import Row, shorten
 
 INPUT_NAMES = ("input", "stdin")
 OUTPUT_NAMES = ("output", "expected_output", "expected_stdout")

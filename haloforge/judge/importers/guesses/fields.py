@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.importers.sources.files import Row, shorten
+from haloforge.judge.tasks.values import Row, shorten
 
 
 def read_text_field(row: Row, *names: str) -> str | None:

@@ -15,7 +15,8 @@ from haloforge.judge.answers.final_answer import find_final_answer, list_boxes
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses import fields
 from haloforge.judge.importers.guesses.gym_rows import has_gym_scorer, import_gym_answers
-from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
+from haloforge.judge.importers.sources.files import parse_structure
+from haloforge.judge.tasks.values import Row, shorten
 
 _log = logging.getLogger(__name__)
 

@@ -12,7 +12,8 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.judge.answers.lexing import is_python
 from haloforge.judge.importers.field_use import FieldRecord
-from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.judge.importers.sources.files import parse_structure
+from haloforge.judge.tasks.values import Row
 
 _HIDDEN_TESTS = re.compile(r"(?:hidden|private|secret|extra|additional)_?(?:unit_?)?tests?(?:_?cases|_list)?", re.I)
 """Matches field names that mean further tests, whatever the field's value looks like."""

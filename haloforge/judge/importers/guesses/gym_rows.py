@@ -10,7 +10,8 @@ import json
 from collections.abc import Mapping
 
 from haloforge.core.records import MATH
-from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.judge.importers.sources.files import parse_structure
+from haloforge.judge.tasks.values import Row
 
 KINDS_WITH_SEVERAL_ANSWERS = frozenset((
     "boxnet", "codeio", "countdown", "cryptarithm", "graph_color", "group_anagrams", "intermediate_integration", "jugs",

@@ -14,7 +14,8 @@ from haloforge.core.records import METRICS, ImageFile
 from haloforge.judge.images import check_image, write_image
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses import fields
-from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
+from haloforge.judge.importers.sources.files import parse_structure
+from haloforge.judge.tasks.values import Row, shorten
 
 IMAGE_FIELDS = ("image", "images", "answer", "answers", "metric", "picture_texts")
 """The fields of a row with images. For a row without images, final_answers.py reads the answers."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from haloforge.core.errors import BadInput
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.guesses.fields import read_positive_field, read_text_field
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.tasks.values import Row
 
 KIND = "line_repair"
 REPAIR_FIELDS = ("program", "line_number", "compiler_error", "human_fix")

@@ -11,8 +11,8 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ToolCall, Turn
 from haloforge.judge.importers.guesses.tool_use import parse_calls
-from haloforge.judge.importers.sources.files import shorten
 from haloforge.judge.messages import THOUGHT_FIELDS, add_thought
+from haloforge.judge.tasks.values import shorten
 
 _CALLERS = ("function_call", "tool_call")
 """In ShareGPT's form, these speakers are the assistant, and their text is its calls as JSON."""

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import datetime
-import decimal
 from collections.abc import Mapping
 from typing import Any
 
 from haloforge.judge.answers.turns import choose_final_turn, opens_thought, remove_thoughts
 from haloforge.judge.messages import format_calls
+from haloforge.judge.tasks.values import convert_types
 
 _INPUT_FIELDS = ("input", "inputs", "base_input", "plus_input")
 _OUTPUT_FIELDS = ("output", "outputs", "expected_output", "expected_outputs")
@@ -44,28 +43,6 @@ def make_plain_row(row: Mapping[str, Any]) -> dict[str, Any]:
     elif isinstance(prompt, str) and opens_thought(prompt) and not completion.lstrip().startswith("<think>"):
         completion = f"<think>\n{completion}"
     return plain | {"completion": completion}
-
-
-def convert_types(value: Any) -> Any:
-    """Convert a numpy, Arrow, pandas or pydantic value to JSON types. Others, such as images, are unchanged."""
-    if value is None or type(value) in (str, int, float, bool, bytes):
-        return value
-    if isinstance(value, Mapping):
-        return {key: convert_types(member) for key, member in value.items()}
-    if isinstance(value, list | tuple):
-        return [convert_types(member) for member in value]
-    if type(value).__name__ in ("NAType", "NaTType"):
-        return None
-    if isinstance(value, decimal.Decimal):
-        return int(value) if value.is_finite() and value == value.to_integral_value() else float(value)
-    if isinstance(value, datetime.date | datetime.time):
-        return value.isoformat()
-    for method in ("as_py", "to_pylist", "tolist", "model_dump"):
-        if hasattr(value, method):
-            return convert_types(getattr(value, method)())
-    if hasattr(value, "role") and hasattr(value, "content"):
-        return {name: convert_types(getattr(value, name, None)) for name in ("role", "content", "tool_calls")}
-    return value
 
 
 def drop_table_nulls(row: dict[str, Any]) -> dict[str, Any]:

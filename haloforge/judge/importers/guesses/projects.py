@@ -7,8 +7,9 @@ import stat
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
+from haloforge.judge.importers.sources.files import parse_structure
 from haloforge.judge.kinds.project.keys import StandIns, read_stand_ins
+from haloforge.judge.tasks.values import Row, shorten
 from haloforge.migrations.mining import has_project_in_row
 
 _SHOWN_FIELDS = ("prompt", "reference", "completion", "files")

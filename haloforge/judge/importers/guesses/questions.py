@@ -19,8 +19,9 @@ from haloforge.judge.importers.guesses.messages import (
 from haloforge.judge.importers.guesses.templates import END_MARKS, unwrap_prompt
 from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS, parse_schemas
 from haloforge.judge.importers.shapes.image_questions import read_question
-from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.judge.importers.sources.files import parse_structure
 from haloforge.judge.messages import format_messages
+from haloforge.judge.tasks.values import Row
 
 _SYSTEM_FIELDS = ("system", "system_prompt")
 

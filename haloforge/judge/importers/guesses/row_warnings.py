@@ -15,9 +15,9 @@ from typing import Any, Literal
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.judge.importers.guesses import checks
-from haloforge.judge.importers.guesses.field_names import OWN_FIELDS
-from haloforge.judge.importers.sources.files import Row
 from haloforge.judge.kinds import get_kind
+from haloforge.judge.tasks.fields import OWN_FIELDS
+from haloforge.judge.tasks.values import Row
 
 _log = logging.getLogger(__name__)
 

@@ -13,13 +13,14 @@ from haloforge.core.errors import BadInput
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.fields import read_bool_field, read_first_field, read_text_field
-from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
+from haloforge.judge.importers.sources.files import parse_structure
 from haloforge.judge.kinds.sql import prompting
 from haloforge.judge.kinds.sql.comparing import BIRD, RULES, SPIDER
 from haloforge.judge.kinds.sql.databases import Tables, find_file, store_database
 from haloforge.judge.kinds.sql.engines import is_address
 from haloforge.judge.kinds.sql.extract import extract_query
 from haloforge.judge.kinds.sql.text import split_queries, strip_end
+from haloforge.judge.tasks.values import Row, shorten
 
 KIND = "sql"
 QUERY_FIELDS = ("reference", "sql", "SQL", "sql_query", "query")

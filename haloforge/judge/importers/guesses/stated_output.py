@@ -8,7 +8,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.field_names import to_snake_case
-from haloforge.judge.importers.sources.files import Row, shorten
+from haloforge.judge.tasks.values import Row, shorten
 
 _EXPECTED_OUTPUT = re.compile(r"(?:expected|correct|tests?)_?(?:output|stdout|out)s?")
 _ANY_OUTPUT = ("output", "stdout", "expected")

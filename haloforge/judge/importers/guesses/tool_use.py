@@ -8,7 +8,8 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ToolCall
-from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
+from haloforge.judge.importers.sources.files import parse_structure
+from haloforge.judge.tasks.values import Row, shorten
 
 SCHEMA_FIELDS = ("tools", "functions")
 

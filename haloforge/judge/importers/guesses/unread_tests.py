@@ -16,7 +16,7 @@ from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.guesses.field_names import names_an_answer, to_snake_case
 from haloforge.judge.importers.guesses.final_answers import ANSWER_FIELDS, WANTED_ANSWER, find_answer_field
 from haloforge.judge.importers.guesses.further_tests import holds_tests
-from haloforge.judge.importers.sources.files import Row, shorten
+from haloforge.judge.tasks.values import Row, shorten
 
 _TEST_FIELDS = (
     "tests", "test_cases", "test", "test_list", "unit_tests", "input_output", "inputs", "public_test_cases",

@@ -23,10 +23,12 @@ from haloforge.judge.importers.guesses.checks import says_no_tests
 from haloforge.judge.importers.guesses.fields import read_bool_field, read_first_field
 from haloforge.judge.importers.guesses.messages import is_conversation
 from haloforge.judge.importers.shapes import cases, functions, image_questions, image_sets
-from haloforge.judge.importers.shapes.common import add_starter, drop_fields, has_fields, parse_limits, read_text_field
+from haloforge.judge.importers.shapes.common import drop_fields, has_fields, parse_limits, read_text_field
 from haloforge.judge.importers.shapes.packed import unpack_json
-from haloforge.judge.importers.sources.files import Row, parse_structure
+from haloforge.judge.importers.sources.files import parse_structure
 from haloforge.judge.profiles import PROFILES, Profile, get_profile
+from haloforge.judge.tasks.hints import add_starter
+from haloforge.judge.tasks.values import Row
 
 _log = logging.getLogger(__name__)
 

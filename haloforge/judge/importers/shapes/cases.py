@@ -16,8 +16,9 @@ from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.final_answers import read_ground_truth
 from haloforge.judge.importers.shapes.common import drop_fields, join_lines, read_text_field
-from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
+from haloforge.judge.importers.sources.files import parse_structure
 from haloforge.judge.profiles import CALLS_HEAD, OWN_PROFILE, PROFILES, CallRule
+from haloforge.judge.tasks.values import Row, shorten
 
 _NESTED_TEST_KEYS = ("test_cases", "tests", "input_output", "verification_info", "ground_truth")
 """The keys under which an object may hold its tests."""

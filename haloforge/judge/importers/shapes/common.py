@@ -9,7 +9,7 @@ from typing import Any
 from haloforge.core.records import MIN_CPU_S
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses import fields
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.tasks.values import Row
 
 
 def drop_fields(*names: str) -> Row:
@@ -30,11 +30,6 @@ def read_text_field(row: Row, *names: str) -> str:
 def join_lines(value: Any) -> Any:
     """Join a list of lines into one text. Return any other value unchanged."""
     return "\n".join(map(str, value)) if isinstance(value, list) else value
-
-
-def add_starter(text: str, starter: str) -> str:
-    """Append the starter code, if there is any, to the prompt."""
-    return f"{text}\n\n```python\n{starter.rstrip()}\n```" if starter.strip() else text
 
 
 _UNITS = {"ms": 1e-3, "mil": 1e-3, "min": 60, "k": 1 / 1024, "g": 1024, "b": 1 / 2**20}

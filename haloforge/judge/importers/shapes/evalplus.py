@@ -9,7 +9,8 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.shapes.common import drop_fields, read_text_field
-from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
+from haloforge.judge.importers.sources.files import parse_structure
+from haloforge.judge.tasks.values import Row, shorten
 
 _INPUT_FIELDS = ("base_input", "plus_input")
 _SEVERAL_RIGHT_RESULTS = ("HumanEval/32", "Mbpp/164", "Mbpp/295", "Mbpp/558", "Mbpp/581")

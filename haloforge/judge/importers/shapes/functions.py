@@ -10,9 +10,11 @@ from haloforge.core.errors import BadInput
 from haloforge.judge.answers.detect import detect_language, detect_main_language, parse_language
 from haloforge.judge.answers.lexing import parse_python
 from haloforge.judge.importers.field_use import FieldRecord
-from haloforge.judge.importers.shapes.common import add_starter, drop_fields, join_lines, read_text_field
-from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
+from haloforge.judge.importers.shapes.common import drop_fields, join_lines, read_text_field
+from haloforge.judge.importers.sources.files import parse_structure
 from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.tasks.hints import add_starter
+from haloforge.judge.tasks.values import Row, shorten
 
 _GO_ASSERT = "github.com/stretchr/testify/assert"
 _GO_STANDARD = re.compile(r"^[a-z0-9]+(?:/[a-z0-9]+)*$")

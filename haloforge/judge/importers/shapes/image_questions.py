@@ -9,15 +9,16 @@ from string import ascii_uppercase
 from typing import Any
 
 from haloforge.core.errors import BadInput
+from haloforge.judge.answers.options import find_options, list_right_answers
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.fields import read_first_field
 from haloforge.judge.importers.guesses.final_answers import find_answer_field
 from haloforge.judge.importers.guesses.images import is_image_name
 from haloforge.judge.importers.guesses.messages import CONVERSATION_FIELDS, is_conversation, parse_turns
-from haloforge.judge.importers.guesses.options import find_options, list_right_answers
 from haloforge.judge.importers.shapes.common import drop_fields, read_text_field
-from haloforge.judge.importers.sources.files import Row, parse_structure, shorten
+from haloforge.judge.importers.sources.files import parse_structure
 from haloforge.judge.messages import format_messages
+from haloforge.judge.tasks.values import Row, shorten
 
 _OPTION_LIST_FIELDS = ("options", "choices")
 _OPTION_COLUMN_PATTERNS = ("{}", "choice_{}", "option_{}")

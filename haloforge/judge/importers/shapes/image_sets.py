@@ -11,7 +11,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.judge.importers.field_use import FieldRecord
-from haloforge.judge.importers.sources.files import Row
+from haloforge.judge.tasks.values import Row
 
 _SHORT_ANSWER_INSTRUCTION = "Answer the question using a single word or phrase."
 _DECIMAL_PLACES = {1: "one decimal place", 2: "two decimal places"}

@@ -16,11 +16,11 @@ from typing import Any
 
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.hub import translate_hub_errors
-from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.importers.sources import hub_layouts
 from haloforge.judge.importers.sources.features import name_labels
-from haloforge.judge.importers.sources.files import Row, check_rows, is_data_file, make_refusal, read_text_rows
+from haloforge.judge.importers.sources.files import check_rows, is_data_file, make_refusal, read_text_rows
 from haloforge.judge.importers.sources.hub_names import SCHEME, HubName
+from haloforge.judge.tasks.values import Row, convert_types
 
 _log = logging.getLogger(__name__)
 

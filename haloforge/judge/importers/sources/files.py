@@ -9,29 +9,22 @@ from __future__ import annotations
 import ast
 import itertools
 import json
-import logging
 import re
-import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 from haloforge.core import MAX_NUMBER_DIGITS
 from haloforge.core.errors import BadInput, MissingTool
-from haloforge.core.escapes import format_json, quote_text
 from haloforge.core.records import HALF_CHARACTER
-from haloforge.core.secrecy import hide_secrets
 from haloforge.core.texts import check_unpacked_size, decode_chunks, open_unpacked, read_text
 from haloforge.judge.importers.guesses.field_names import names_an_answer
-from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.importers.sources import sheets
 from haloforge.judge.importers.sources.features import name_labels, parse_json_columns, read_features
+from haloforge.judge.tasks.progress import log_progress
+from haloforge.judge.tasks.values import Row, convert_types, shorten
 
-_log = logging.getLogger(__name__)
-_Item = TypeVar("_Item")
-
-Row = dict[str, Any]
 PlacedRow = tuple[str, Row]
 OnBad = Callable[[str, str], None]
 """Called with the place of a row that cannot be read and the reason."""
@@ -41,7 +34,6 @@ MAX_ROW_NESTING = 100
 """The deepest nesting of lists and objects in a row."""
 MAX_ROWS = 10_000_000
 """The most rows that a file may have."""
-PROGRESS_EVERY_S = 5.0
 _CHUNK_BYTES = 1 << 20
 _BLANKS = "\ufeff \t\r\n"
 """Files that were joined have a byte order mark at each seam."""
@@ -97,21 +89,6 @@ def _keep_empty_answers(names: Iterable[str], row: Row) -> Row:
     not look like a task that needs none.
     """
     return {name: None for name in names if name not in row and (name == "completion" or names_an_answer(name))}
-
-
-def log_progress(rows: Iterable[_Item], done: str, unit: str = "rows") -> Iterator[_Item]:
-    """Yield the rows, and log the progress every few seconds while the caller works through them.
-
-    Args:
-        done: what the line begins with, such as "tasks.jsonl: read".
-    """
-    of_total = f" of {len(rows):,}" if isinstance(rows, list) else ""
-    last_logged = time.monotonic()
-    for number, row in enumerate(rows, start=1):
-        yield row
-        if time.monotonic() - last_logged >= PROGRESS_EVERY_S:
-            _log.info("%s %s%s %s", done, f"{number:,}", of_total, unit)
-            last_logged = time.monotonic()
 
 
 def is_row_file(name: str) -> bool:
@@ -361,10 +338,3 @@ def _read_parquet(path: Path, what: str) -> Iterator[tuple[str, Any]]:
                     yield f"row {row_number}", name_labels(parse_json_columns(convert_types(row), features), features)
     except (pyarrow.ArrowException, OSError, ValueError) as e:
         raise BadInput(f"cannot read the parquet file {path}: {str(e).splitlines()[0]}; fetch it again") from e
-
-
-def shorten(value: Any) -> str:
-    """Format a value for a message: a string in quotation marks, anything else as one line of JSON, cut if long."""
-    text = hide_secrets((value if isinstance(value, str) else format_json(value, default=str))[:1000])
-    text = text if len(text) <= 60 else text[:57] + "..."
-    return quote_text(text) if isinstance(value, str) else text

@@ -17,7 +17,7 @@ import yaml
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.strict_yaml import StrictLoader, parse_yaml_documents
-from haloforge.judge.importers.guesses.field_names import OWN_FIELDS
+from haloforge.judge.tasks.fields import OWN_FIELDS
 
 _log = logging.getLogger(__name__)
 

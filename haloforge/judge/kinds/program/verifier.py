@@ -24,11 +24,11 @@ from haloforge.judge.answers.assemble import SOURCE_FILES, Program
 from haloforge.judge.answers.assemble.gaps import place_answer
 from haloforge.judge.answers.detect import languages_of, parse_language
 from haloforge.judge.answers.extract import explain_no_code, extract_code
-from haloforge.judge.importers.sources.files import log_progress
 from haloforge.judge.kinds.program import checkers
 from haloforge.judge.kinds.program.running import ProgramRunner, ProgramTrial
 from haloforge.judge.kinds.project.verifier import ProjectVerifier
 from haloforge.judge.languages.python.build import make_python_row
+from haloforge.judge.tasks.progress import log_progress
 from haloforge.judge.tasks.writing import compute_content_digest
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import make_printable, refuse_answers

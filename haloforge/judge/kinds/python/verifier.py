@@ -31,7 +31,6 @@ from haloforge.judge import sandbox
 from haloforge.judge.answers.assemble import Program
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.answers.extract import explain_no_code
-from haloforge.judge.importers.sources.files import log_progress
 from haloforge.judge.kinds import get_kind
 from haloforge.judge.kinds.project.verifier import ProjectVerifier
 from haloforge.judge.kinds.python import plan as plans
@@ -41,6 +40,7 @@ from haloforge.judge.kinds.python.running import SuiteRunner, find_flavours
 from haloforge.judge.kinds.python.runs import IN_PROCESS, SPLIT, JudgingMode, SuiteRun
 from haloforge.judge.sandbox import Limits
 from haloforge.judge.tasks.bad_rows import EarlyNotice
+from haloforge.judge.tasks.progress import log_progress
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import format_reasons, make_printable, refuse_answers
 from haloforge.judge.verifiers.references import ReferenceVerifier

@@ -17,9 +17,9 @@ from types import SimpleNamespace
 from typing import Any
 
 from haloforge.core.records import Answer, Task, TrlCompletion
-from haloforge.judge.importers.guesses.plain import convert_types
 from haloforge.judge.kinds.reward.contract_detection import Contract
 from haloforge.judge.messages import format_messages
+from haloforge.judge.tasks.values import convert_types
 
 TRL_KEYWORDS = ("prompts", "completions", "completion_ids", "trainer_state", "log_extra", "log_metric", "environments")
 VERL_KEYWORDS = {

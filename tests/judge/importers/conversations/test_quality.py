@@ -8,8 +8,9 @@ import pytest
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Turn
-from haloforge.judge.importers.conversations import parse_sft_row, read_sft_rows
-from haloforge.judge.tasks.prompts import parse_prompt
+from haloforge.judge.importers.conversations import read_sft_rows
+from haloforge.judge.importers.conversations.rows import parse_sft_row
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.tasks.sft_rows import SftRow
 
 ROW = {"prompt": "Add.", "completion": "a + b"}

@@ -11,9 +11,10 @@ from typer.testing import CliRunner
 from haloforge.commands.cli import build_app
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Case
+from haloforge.judge.importers.foreign_rows import write_prompts
 from haloforge.judge.judge import Judge
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.prompts import read_prompts, write_prompts
+from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import get_verifier
 from tests.support.task_folders import write_files
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.tasks.answers import read_answers
+from haloforge.judge.importers.answer_files import read_answers
 from haloforge.judge.tasks.prompts import read_prompts
 
 CASES = [{"input": "1", "output": "2"}]

@@ -8,7 +8,8 @@ import pytest
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Case
-from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt
+from haloforge.judge.importers.task_files import parse_prompt
+from haloforge.judge.tasks.writing import format_prompt_row
 
 PRINTS = {"prompt": "Write add.", "tests": '#include <stdio.h>\nint main(void) { printf("%d\\n", add(1, 2)); }'}
 CASES = {"prompt": "Double it.", "tests": [{"input": "1", "output": "2"}]}

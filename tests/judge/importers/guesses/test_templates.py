@@ -8,7 +8,7 @@ import pytest
 from jinja2.sandbox import SandboxedEnvironment
 
 from haloforge.judge.importers.guesses.templates import unwrap_prompt
-from haloforge.judge.tasks.prompts import parse_prompt
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.model.known import read_families
 from tests.support.published_tokenizers import read_trl_template
 from tests.support.wordings import write_prose

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.tasks.answers import read_answers
-from haloforge.judge.tasks.prompts import parse_prompt, read_prompts
+from haloforge.judge.importers.answer_files import read_answers
+from haloforge.judge.importers.task_files import parse_prompt
+from haloforge.judge.tasks.prompts import read_prompts
 
 QUESTION = {"prompt": [{"role": "user", "content": "How many diagonals has a convex polygon with 9 sides?"}]}
 REQUEST = {"prompt": "Write a function add."}

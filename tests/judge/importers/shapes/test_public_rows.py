@@ -16,10 +16,13 @@ from PIL import Image
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, Turn
 from haloforge.data.prepare import TEMPLATES
-from haloforge.judge.importers.conversations import parse_sft_row, read_sft_rows
-from haloforge.judge.tasks.answers import read_answers
-from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt, read_prompts
+from haloforge.judge.importers.answer_files import read_answers
+from haloforge.judge.importers.conversations import read_sft_rows
+from haloforge.judge.importers.conversations.rows import parse_sft_row
+from haloforge.judge.importers.task_files import parse_prompt
+from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.tasks.sft_rows import SftRow
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.judge.verifiers import get_verifier
 
 MBPP = {"text": "Halve.", "code": "def half(n):\r\n  return n // 2", "test_list": ["assert half(4) == 2"]}

@@ -13,7 +13,8 @@ import pytest
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Case, Checker
 from haloforge.judge.answers.assemble import assemble_program
-from haloforge.judge.tasks.prompts import format_prompt_row, parse_task, read_prompts
+from haloforge.judge.tasks.prompts import parse_task, read_prompts
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.judge.verifiers import get_verifier
 from tests.support.own_programs import run
 

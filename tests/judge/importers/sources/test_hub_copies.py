@@ -18,7 +18,8 @@ from haloforge.core.errors import BadInput
 from haloforge.jobs.preparation.commits import pin_data_sets
 from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.importers.sources.files import read_rows
-from haloforge.judge.importers.sources.sources import find_source, find_validation_split, pin_commit, unpin_if_outdated
+from haloforge.judge.importers.sources.hub_copies import pin_commit, unpin_if_outdated
+from haloforge.judge.importers.sources.sources import find_source, find_validation_split
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.rewards.rows import load_rows
 from haloforge.run.folders.output import OutputFolder

@@ -16,7 +16,8 @@ from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.improve.tasks import is_project
 from haloforge.jobs.preparation.tasks import read_few_shot
-from haloforge.judge.importers.sources.sources import find_source, is_hub_name
+from haloforge.judge.importers.sources.hub_names import is_hub_name
+from haloforge.judge.importers.sources.sources import find_source
 from haloforge.judge.tasks.bad_rows import BadRows
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.run.folders.output import resolve_config

@@ -8,8 +8,9 @@ import pytest
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
+from haloforge.judge.importers.task_files import add_solution, parse_prompt
 from haloforge.judge.judge import Judge
-from haloforge.judge.tasks.prompts import add_solution, format_prompt_row, parse_prompt
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.judge.verifiers import check_ready, get_verifier
 from haloforge.judge.verifiers.cache_keys import serialise_deciding_fields
 from tests.support.repairs import make_row

@@ -16,7 +16,7 @@ from haloforge.judge.judge import Judge
 from haloforge.judge.kinds.project.archives import MANIFEST
 from haloforge.judge.kinds.project.stored import compute_digest, read_project
 from haloforge.judge.tasks.bad_rows import BadRows
-from haloforge.judge.tasks.prompts import format_prompt_row
+from haloforge.judge.tasks.writing import format_prompt_row
 from tests.support.projects import mine, write_project
 from tests.support.small_project import write_files
 

@@ -16,11 +16,12 @@ from haloforge.data.files import extract_question, write_rows
 from haloforge.jobs.preparation.raft import prepare_run
 from haloforge.jobs.preparation.unfit_tasks import drop_unusable_queries
 from haloforge.judge.importers.conversations import read_sft_rows
-from haloforge.judge.importers.foreign_rows import read_all_rows
+from haloforge.judge.importers.foreign_rows import read_all_rows, write_prompts
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.importers.typed import read_tests
 from haloforge.judge.kinds import get_subject
 from haloforge.judge.kinds.sql import databases
-from haloforge.judge.tasks.prompts import parse_prompt, read_prompts, write_prompts
+from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import check_ready, get_verifier
 from haloforge.judge.verifiers.cache_keys import serialise_deciding_fields
 from haloforge.rewards import load_rows

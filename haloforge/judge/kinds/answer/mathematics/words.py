@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 
 from haloforge.judge.answers.final_answer import HEDGE_WORDS, remove_markup
-from haloforge.judge.importers.guesses.options import find_options
+from haloforge.judge.answers.options import find_options
 
 # Only words, with at least one of three letters, or a single word of two: "New York", "no".
 _WORDS = re.compile(r"(?=.*[^\W\d_]{3}|[^\W\d_]{2}$)[^\W\d_]+(?:(?:[ '’-]|\. )[^\W\d_]+)*")

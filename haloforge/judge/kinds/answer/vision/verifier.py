@@ -16,8 +16,8 @@ from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Answer, Solution, Task, VerifyResult
 from haloforge.judge.answers.final_answer import find_final_answer, remove_markup
+from haloforge.judge.answers.options import complete_answers
 from haloforge.judge.answers.turns import remove_thoughts
-from haloforge.judge.importers.guesses.options import complete_answers
 from haloforge.judge.kinds.answer.vision import reading
 from haloforge.judge.kinds.answer.vision.arithmetic import Step, find_steps
 from haloforge.judge.kinds.answer.vision.perception import TextIndex, find_quoted_texts, find_underived_numbers

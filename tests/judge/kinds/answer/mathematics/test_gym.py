@@ -8,8 +8,9 @@ import pytest
 
 from haloforge.core.errors import MissingTool
 from haloforge.judge.importers.guesses.gym_rows import SCORED_KINDS
+from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.kinds.answer.mathematics import gym
-from haloforge.judge.tasks.prompts import format_prompt_row, parse_prompt
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.judge.verifiers import get_verifier
 
 pytestmark = pytest.mark.xdist_group("gym")

@@ -9,7 +9,8 @@ import pytest
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.records import Solution
 from haloforge.judge.kinds.answer import mathematics
-from haloforge.judge.tasks.prompts import format_prompt_row, parse_task
+from haloforge.judge.tasks.prompts import parse_task
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.judge.verifiers import check_tasks, get_verifier
 from haloforge.rewards import code_reward, compute_score, load_rows, load_verl_rows
 

@@ -8,7 +8,8 @@ import pytest
 
 from haloforge.core.errors import BadInput
 from haloforge.judge.importers.guesses.final_answers import MAX_ANSWER_CHARACTERS
-from haloforge.judge.tasks.prompts import format_prompt_row, parse_task
+from haloforge.judge.tasks.prompts import parse_task
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.judge.verifiers import get_verifier
 from haloforge.rewards import compute_score
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.tasks.prompts import format_prompt_row, parse_task
+from haloforge.judge.tasks.prompts import parse_task
+from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.judge.verifiers import get_verifier
 from haloforge.rewards import code_reward, compute_score
 

@@ -8,7 +8,7 @@ import pytest
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Case, Solution, Task
-from haloforge.judge.tasks.answers import UnusableRow, parse_answer, read_answers
+from haloforge.judge.importers.answer_files import UnusableRow, parse_answer, read_answers
 
 TASKS = [Task("HumanEval/0", "p", "python", tests="assert f()", tests_kind="python"), Task("7", "q")]
 

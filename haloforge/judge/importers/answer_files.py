@@ -21,11 +21,11 @@ from haloforge.judge.importers.columns import REPLY_FIELDS, Columns, check_colum
 from haloforge.judge.importers.guesses.plain import make_plain_row
 from haloforge.judge.importers.guesses.row_warnings import UnknownKeys, UntestedRows, refuse_misspelt_keys
 from haloforge.judge.importers.shapes import report_sets
-from haloforge.judge.importers.sources.files import shorten
 from haloforge.judge.importers.sources.sources import fetch_if_on_hub, find_base_folder, read_source_rows
+from haloforge.judge.importers.task_files import fill_columns, parse_task
 from haloforge.judge.importers.task_rows import KeepUnread
 from haloforge.judge.kinds import get_kind
-from haloforge.judge.tasks.prompts import fill_columns, parse_task
+from haloforge.judge.tasks.values import shorten
 
 _log = logging.getLogger(__name__)
 

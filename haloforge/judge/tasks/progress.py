@@ -1,0 +1,28 @@
+"""Shows that a long pass over rows or tasks is going on."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterable, Iterator
+from typing import TypeVar
+
+_log = logging.getLogger(__name__)
+_Item = TypeVar("_Item")
+
+PROGRESS_EVERY_S = 5.0
+
+
+def log_progress(rows: Iterable[_Item], done: str, unit: str = "rows") -> Iterator[_Item]:
+    """Yield the rows, and log the progress every few seconds while the caller works through them.
+
+    Args:
+        done: what the line begins with, such as "tasks.jsonl: read".
+    """
+    of_total = f" of {len(rows):,}" if isinstance(rows, list) else ""
+    last_logged = time.monotonic()
+    for number, row in enumerate(rows, start=1):
+        yield row
+        if time.monotonic() - last_logged >= PROGRESS_EVERY_S:
+            _log.info("%s %s%s %s", done, f"{number:,}", of_total, unit)
+            last_logged = time.monotonic()

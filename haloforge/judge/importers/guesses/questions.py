@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
+from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Turn
@@ -85,7 +86,7 @@ def _read_turns(row: Row) -> tuple[tuple[Turn, ...], tuple[Turn, ...]]:
 def read_context(row: Row) -> str:
     """Return the row's `context` if it is a text or a list of passages, else ""."""
     value = row.get("context")
-    passages = value if isinstance(value, list) else [value]
+    passages: list[Any] = value if isinstance(value, list) else [value]
     return "\n\n".join(passages).strip() if all(isinstance(passage, str) for passage in passages) else ""
 
 

@@ -5,13 +5,17 @@ from __future__ import annotations
 import json
 import math
 import re
+from contextlib import nullcontext
+from types import SimpleNamespace
 
 import pytest
 from typer.testing import CliRunner
 
 from haloforge.benchmark.results import read_result
 from haloforge.config import RaftConfig
+from haloforge.export import check
 from haloforge.export import job as export_job
+from haloforge.generators.base import make_sample
 from haloforge.improve.summary import describe_gain
 from haloforge.jobs.preparation.split import draw_split
 from haloforge.judge.tasks.prompts import read_prompts
@@ -108,7 +112,11 @@ def test_the_same_outcomes_give_the_same_figures_everywhere(tmp_path, monkeypatc
     answers = {id_: reply(task, id_ in lost) for id_, task in tasks.items()}
     monkeypatch.setattr(export_job.full_model, "write_full_model", lambda source, out, dtype: out.mkdir())
     monkeypatch.setattr(export_job.full_model, "load_full_model", lambda *_: None)
-    monkeypatch.setattr(export_job.judging, "answer_by_vllm", lambda *_: answers)
+
+    async def answer(request):
+        return make_sample(request, answers[request.task.id], "stop")
+
+    monkeypatch.setattr(check, "_open_generator", lambda *_: nullcontext((SimpleNamespace(sample=answer), 8)))
     _, exported = export_job.export_model(str(tmp_path / "run"), "merged", str(tmp_path / "export"))
 
     sentences = {

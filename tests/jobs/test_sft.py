@@ -408,7 +408,7 @@ def test_a_training_resumes_with_its_stored_rows_whatever_the_importers_make_of_
 
 
 def test_a_file_with_other_bytes_and_the_same_rows_is_the_same_data(place, trainer):
-    trainer.break_after = 2
+    trainer.break_after = 4
     assert sft(*GOOD) == 3
     (place / "data.jsonl").write_text((place / "data.jsonl").read_text().replace(": ", ":"))
 

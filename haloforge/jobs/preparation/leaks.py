@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Mapping, Sequence
-from operator import attrgetter
 
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
@@ -13,7 +12,7 @@ from haloforge.data.grouping import group_tasks, join_turns, write_question
 from haloforge.data.likeness import normalise_text
 from haloforge.data.overlap import find_leaks
 from haloforge.data.splitting import ShownCode
-from haloforge.judge.api.tasks import SftRow
+from haloforge.judge.api.tasks import SftRow, get_subject
 
 log = logging.getLogger("haloforge")
 
@@ -74,7 +73,7 @@ def find_distant_relatives(tasks: Mapping[str, Task], held_out: Mapping[str, Map
     """Return the ids of the tasks that share much with a held-out one, be it only boilerplate or the last message."""
     ids = list(tasks)
     related = set()
-    for write in (write_question, attrgetter("subject")):
+    for write in (write_question, get_subject):
         held_out_texts = [(id_, write(task)) for members in held_out.values() for id_, task in members.items()]
         leaks = find_leaks(list(map(write, tasks.values())), held_out_texts, one_author=True, skips_boilerplate=False)
         related |= {ids[leak.text_index] for leak in leaks}

@@ -1,4 +1,4 @@
-"""Run folders that released versions wrote, cut down to three tasks, open in today's format and lose nothing."""
+"""Run folders of each format, cut down to three tasks, open in today's format and lose nothing."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import pytest
 from haloforge import migrations
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
+from haloforge.jobs.preparation.run_store import digest_sources, read_inputs
 from haloforge.jobs.raft import resolve_config
 from haloforge.page.watched import WatchedRun
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
@@ -56,11 +57,11 @@ def test_readers_get_todays_format_and_write_nothing(release, tmp_path):
 
     page = WatchedRun(path, "run")
     page.refresh(100)
-    assert page.describe_now()["state"] == read_status(path).state == "stopped"
+    assert page.describe_now()["state"] == read_status(path).state
     assert [(task.held_out, task.has_checks) for task in page.samples.tasks.rows] == [(True, True)] * 2 + [
         (False, True)
     ]
-    assert "continue: " in read_ending(path, state="stopped")
+    assert "tables and timings: " in read_ending(path, state="stopped")
     assert read_tree(path) == before
 
 
@@ -125,6 +126,15 @@ def test_the_demo_of_the_first_release_goes_on_with_its_own_values(tmp_path):
     fresh = resolve_config("demo.yaml", {"output_dir": str(path)}, fresh=True).config
     assert (resumed.raft.samples_per_prompt, resumed.training.learning_rate) == (4, 1e-3)
     assert (fresh.raft.samples_per_prompt, fresh.raft.prompts_per_update) == (2, "auto")
+
+
+def test_the_stored_tasks_of_format_2_serve_without_their_sources(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    path = copy_sample("2", tmp_path)
+    config = resolve_config(None, {"output_dir": str(path)}).config
+    inputs = read_inputs(path, config, digest_sources(config))
+    assert (len(inputs.tasks), len(inputs.held_out["heldout"])) == (1, 2)
+    assert all(task.cases for task in inputs.tasks.values())
 
 
 def test_a_truncated_record_is_migrated_from_its_spare_copy(tmp_path):

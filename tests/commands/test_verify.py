@@ -354,7 +354,7 @@ def test_the_mean_reward_includes_the_verdicts_from_before_a_resume(place):
     write("in.jsonl", [{"id": text, "prompt": f"Say {text}.", "completion": text} for text in ("ab", "cdef")])
 
     def run() -> Stage:
-        options = {"language": None, "prompts": None, "settings": {}, "skip_bad": False, "cluster": None}
+        options = {"language": None, "prompts": (), "settings": {}, "skip_bad": False, "cluster": None}
         job = prepare_job(None, "in.jsonl", kind="reward.py:length", **options)
         return asyncio.run(run_job(job, "out.jsonl", no_cache=True, quiet=True, single=False, as_json=False))
 

@@ -105,7 +105,8 @@ class UnknownKeys:
 
     def add(self, place: str, row: Mapping[str, Any], unread: Iterable[str]) -> None:
         """Check `unread`, the row's unused keys, and the keys of its test cases."""
-        self._warn(place, unread, (*OWN_FIELDS, *_ANSWER_FIELDS))
+        other_keys = [key for key in unread if "tests" not in row or row.get(key) != row["tests"]]
+        self._warn(place, other_keys, (*OWN_FIELDS, *_ANSWER_FIELDS))
         self._warn(place, chain.from_iterable(_list_cases(row)), checks.CASE_FIELDS)
 
     def _warn(self, place: str, keys: Iterable[str], known: Sequence[str]) -> None:

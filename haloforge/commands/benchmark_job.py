@@ -57,8 +57,8 @@ def measure_and_print(
 
     result_file = paths.resolve_output(output or f"results/{Path(answers or models[0]).name}-{name}.json")
     if not answers:
-        settings = {"samples": samples, "ks": choose_ks(ks, samples), "command": command}
-        define = partial(define_benchmark, config, name, read, fresh=fresh, **settings)
+        ks = choose_ks(ks, samples)
+        define = partial(define_benchmark, config, name, read, fresh=fresh, samples=samples, ks=ks, command=command)
         if len(models) > 1:
             folder = result_file if output else result_file.parent
             return measure_and_rank(config, define, name, models, folder, fresh, quiet, server)

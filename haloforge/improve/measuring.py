@@ -58,7 +58,7 @@ def measure_before(job: Job) -> None:
     if not job.folder.is_split_by_run(job.config):
         _measure(job, Measurement.START, _read_test_tasks, _find_base(job))
 
-    count = max(MIN_GENERAL_TASKS, min(MAX_GENERAL_TASKS, int(GENERAL_TASKS_PER_HOUR * job.duration_s / 3600)))
+    count = max(MIN_GENERAL_TASKS, min(MAX_GENERAL_TASKS, round(GENERAL_TASKS_PER_HOUR * job.duration_s / 3600)))
     for read in (_read_humaneval, _read_builtin_tasks):  # the second is needed only if the first fails
         if not job.steps.is_done(Measurement.GENERAL_START.step):
             with allow_failure():

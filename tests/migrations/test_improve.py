@@ -108,3 +108,11 @@ def test_a_newer_format_is_refused_by_name(tmp_path):
     write_files(tmp_path, {"request.json": '{"source": "tasks.jsonl", "schema": 99}'})
     with pytest.raises(BadInput, match="a folder of improve in format 99"):
         ImproveFolder(tmp_path).hold()
+
+
+def test_a_folder_of_format_2_is_split_by_its_run(tmp_path):
+    folder = copy_sample("2/finished", tmp_path / "moved")
+    (folder.run / "cycle_1_final").mkdir(parents=True)
+    config = folder.resume(REQUEST.describe())
+    assert (folder.is_split_by_run(config), config.replay.own_answers) == (True, True)
+    assert folder.read_choice() == Choice([4, None], "run")

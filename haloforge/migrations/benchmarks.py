@@ -56,6 +56,7 @@ def samples_to_2(record: Record, files: Files) -> None:
     """Turn the identity of a samples folder into a provenance, and record the form that its prompts have."""
     if "prompt_digests" not in record:
         _convert_identity(record, files)
+    record["prompts"] = _UNRECORDED  # format 1 hashed them in another way
     record["hidden_fields"] = ["language", "system", "context", "values"]
 
     if "start" in record["model"]:
@@ -87,7 +88,6 @@ def _convert_identity(record: Record, files: Files) -> None:
     record.clear()
     record |= {
         "model": {key: identity[key] for key in ("start", "served") if key in identity},
-        "prompts": _UNRECORDED,
         "prompt_form": form,
         "tools": {"code": _UNRECORDED} if "episodes" in identity else {},
         "tasks": identity.get("tasks", _UNRECORDED) + identity.get("tools_digest", ""),
@@ -100,14 +100,13 @@ def _convert_identity(record: Record, files: Files) -> None:
 def adopt_tasks(stored: Record, current: Record, tasks_digest: str) -> Record:
     """Finish `samples_to_2` once the tasks have been imported: return the stored provenance, comparable with today's.
 
-    If the tasks are the same, so are their prompts. The verdicts are outdated anyway, as the judge is unknown.
+    If the tasks are the same, so are their prompts. If the judge is unknown, all verdicts are outdated anyway.
 
     Args:
         tasks_digest: of the imported tasks as a whole, followed by that of their tools' schemas.
     """
-    if stored["judge"] != _UNRECORDED:
-        return stored
-    parts = ["tasks", "reward", "packages"]
-    if stored["tasks"] == tasks_digest:
-        parts.append("prompts")
+    has_same_tasks = stored["tasks"] in (tasks_digest, current["tasks"])
+    parts = ["prompts"] if stored["prompts"] == _UNRECORDED and has_same_tasks else []
+    if stored["judge"] == _UNRECORDED:
+        parts += ["tasks", "reward", "packages"]
     return stored | {part: current[part] for part in parts}

@@ -33,7 +33,7 @@ def test_verifiers_that_start_together_or_later_share_one_run_of_the_reference(k
     with ThreadPoolExecutor(2) as pool:
         times = {*pool.map(read_reference_time, (1, 2)), read_reference_time(3)}
     assert len(times) == 1
-    assert all(file.read_bytes() for file in (home / "cache/references").iterdir())
+    assert all(file.read_bytes() for file in (home / "cache/references").glob("?" * 64))
 
 
 def test_a_stored_run_gives_the_same_judging_mode_without_a_sandbox(home, monkeypatch):
@@ -56,7 +56,7 @@ def test_a_reference_runs_again_after_a_failure_a_change_or_damage(home, tmp_pat
 
     assert [ask(worked=False), ask(), ask(), ask(tests="assert f(2)"), ask(memory_mb=99)] == [0, 1, 1, 2, 3]
     assert [ask(mounts=[str(tmp_path)]), ask(mounts=[str(tmp_path)])] == [4, 5]
-    for file in (home / "cache/references").iterdir():
+    for file in (home / "cache/references").glob("?" * 64):
         file.write_bytes(file.read_bytes()[:-1])
     assert [ask(), ask()] == [6, 6]
     monkeypatch.setenv("HALOFORGE_HOME", str(file))

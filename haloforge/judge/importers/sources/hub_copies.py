@@ -24,7 +24,14 @@ from haloforge.core.hub import HUB_TIMEOUT_S, HubUnreachable, translate_hub_erro
 from haloforge.core.launch import suggest_upload
 from haloforge.judge.importers.sources.data_sets import stream_hub_rows
 from haloforge.judge.importers.sources.files import MAX_ROWS
-from haloforge.judge.importers.sources.hub_names import COMMIT_OPTION, SCHEME, HubName, is_hub_name, parse_hub_name
+from haloforge.judge.importers.sources.hub_names import (
+    COMMIT_OPTION,
+    READER_OPTION,
+    SCHEME,
+    HubName,
+    is_hub_name,
+    parse_hub_name,
+)
 from haloforge.judge.tasks.progress import log_progress
 
 _log = logging.getLogger(__name__)
@@ -41,12 +48,16 @@ def pin_commit(name: str, earlier: str | None = None) -> str:
     Args:
         earlier: the name that a run has stored. If it is this name with a commit, it is returned.
     """
-    if earlier and earlier.startswith(name + COMMIT_OPTION):
+    if earlier and earlier.startswith((name + COMMIT_OPTION, f"{name}:reader=")):
         return earlier
-    if not is_hub_name(name) or COMMIT_OPTION in name:
+    if name == earlier and COMMIT_OPTION in name:
         return name
+    if not is_hub_name(name) or ":reader=" in name:
+        return name
+    if COMMIT_OPTION in name:
+        return name + READER_OPTION
     # The caller may go on to need only the first rows, so any copy is better than none.
-    return name + COMMIT_OPTION + _find_commit(parse_hub_name(name), name, limits=(None, 1))
+    return name + COMMIT_OPTION + _find_commit(parse_hub_name(name), name, limits=(None, 1)) + READER_OPTION
 
 
 def unpin_if_outdated(pinned: str) -> str:
@@ -56,7 +67,7 @@ def unpin_if_outdated(pinned: str) -> str:
     name = parse_hub_name(pinned)
     with suppress(BadInput):
         if _ask_for_commit(name, NEWS_TIMEOUT_S) != name.commit:
-            return pinned.replace(COMMIT_OPTION + name.commit, "")
+            return pinned.replace(COMMIT_OPTION + name.commit, "").replace(f":reader={name.reader}", "")
     return pinned
 
 
@@ -139,7 +150,7 @@ def _advise(name: HubName) -> str:
 
 
 def _locate_commits(name: HubName) -> Path:
-    selection = "\0".join((name.revision, name.path, name.subset, name.split))
+    selection = "\0".join((name.revision, name.path, name.subset, name.split)) + (name.reader and f"\0{name.reader}")
     digest = hashlib.sha256(selection.encode(errors="surrogatepass")).hexdigest()[:8]
     return paths.home() / "sets" / f"{name.repo.replace('/', '--')}-{digest}"
 

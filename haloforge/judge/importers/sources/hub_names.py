@@ -21,10 +21,19 @@ from haloforge.judge.importers.sources.sheets import WORKBOOK_SUFFIXES
 SCHEME = "hf://"
 COMMIT_OPTION = ":commit="
 """A run appends this and the commit to a name, and stores the result with its settings."""
+READER = "2"
+"""Raise this when the same commit gives other rows, so that new jobs do not use the copies of stored ones."""
+READER_OPTION = f":reader={READER}"
 _ADDRESS = re.compile(
     r"hf://datasets/(?P<repo>[\w.-]+/[\w.-]+)(?:@(?P<revision>refs/(?:convert|pr)/\w+|[^/]+))?(?:/(?P<path>.*))?", re.A
 )
-_OPTION_VALUES = {"subset": r".+", "split": r"\w+(?:\.\w+)*", "limit": r"[1-9][0-9]{0,9}", "commit": r"[0-9a-f]{40}"}
+_OPTION_VALUES = {
+    "subset": r".+",
+    "split": r"\w+(?:\.\w+)*",
+    "limit": r"[1-9][0-9]{0,9}",
+    "commit": r"[0-9a-f]{40}",
+    "reader": r"[0-9]+",
+}
 _OTHER_DATA_ENDINGS = (".arrow", ".txt", ".md", ".sql", ".zip", ".gz", ".zst", ".bz2", ".xz", *WORKBOOK_SUFFIXES)
 
 
@@ -42,6 +51,8 @@ class HubName:
     limit: int | None = None
     commit: str = ""
     """What `revision` was when a run began."""
+    reader: str = ""
+    """What READER was then. A commit without it names the copy that was made before readers had numbers."""
 
     @property
     def stem(self) -> str:
@@ -95,4 +106,5 @@ def parse_hub_name(name: str) -> HubName:
         split=options.get("split", ""),
         limit=int(options["limit"]) if "limit" in options else None,
         commit=options.get("commit", ""),
+        reader=options.get("reader", "" if "commit" in options else READER),
     )

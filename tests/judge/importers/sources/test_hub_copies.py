@@ -208,7 +208,7 @@ def test_a_stored_run_keeps_its_rows_and_needs_no_hub(call, server, tmp_path):
     values = {"prompts": "lab/growing", "evaluation.prompts": {"other": "lab/plain.v2"}, "output_dir": "run"}
     typed = RaftConfig().with_values(values)
     begun = call(pin_data_sets, typed, False)
-    assert begun.prompts == f"lab/growing:commit={commit}"
+    assert begun.prompts == f"lab/growing:commit={commit}:reader=2"
     tasks = call(read_prompts, begun.prompts)
     (tmp_path / "run").mkdir()
     OutputFolder(tmp_path / "run").write_config(begun.model_dump(mode="json"))
@@ -225,6 +225,17 @@ def test_a_stored_run_keeps_its_rows_and_needs_no_hub(call, server, tmp_path):
     (tmp_path / "lab").rmdir()
     assert call(read_prompts, begun.prompts) == tasks
     assert len(call(read_prompts, call(pin_data_sets, typed, False).prompts)) == 2
+
+
+def test_only_a_stored_run_uses_the_copy_of_an_earlier_reader(call):
+    stored = call(pin_commit, "lab/plain.v2").removesuffix(":reader=2")
+    call(find_source, stored, "rows").write_bytes(as_jsonl(make_rows("old")))
+
+    def read_ids(*names):
+        return [task.id for task in call(read_prompts, call(pin_commit, *names))]
+
+    assert read_ids("lab/plain.v2", stored) == read_ids(stored, stored) == ["old"]
+    assert read_ids("lab/plain.v2") == read_ids(stored) == ["g", "h"]
 
 
 def test_a_name_loses_its_commit_only_if_the_hub_has_a_newer_one(call, server, monkeypatch):

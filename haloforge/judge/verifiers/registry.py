@@ -18,7 +18,7 @@ from haloforge.core.secrecy import note_secrets
 from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.importers.task_rows import KeepUnread
 from haloforge.judge.kinds import get_kind, group_by_kind
-from haloforge.judge.kinds.answer.mathematics import MathVerifier
+from haloforge.judge.kinds.answer.mathematics.verifier import MathVerifier
 from haloforge.judge.kinds.answer.vision import VisionVerifier
 from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier
 from haloforge.judge.kinds.program.execution import ExecutionVerifier

@@ -12,7 +12,7 @@ from haloforge.core import records as r
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.records import Case, LineRepair, Solution, Task, VerifyResult
 from haloforge.judge.importers.task_files import parse_task
-from haloforge.judge.kinds.answer.mathematics import MathVerifier
+from haloforge.judge.kinds.answer.mathematics.verifier import MathVerifier
 from haloforge.judge.kinds.answer.vision import VisionVerifier
 from haloforge.judge.kinds.answer.vision.reading import find_reader
 from haloforge.judge.kinds.line_repair.verifier import LineRepairVerifier

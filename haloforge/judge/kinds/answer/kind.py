@@ -51,7 +51,7 @@ class AnswerKind(Kind):
         return row
 
     def find_verifier(self) -> type[Verifier]:
-        from haloforge.judge.kinds.answer.mathematics import MathVerifier
+        from haloforge.judge.kinds.answer.mathematics.verifier import MathVerifier
 
         return MathVerifier
 

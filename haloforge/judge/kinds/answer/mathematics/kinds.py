@@ -10,6 +10,7 @@ import re
 
 from haloforge.judge.answers.final_answer import remove_markup
 from haloforge.judge.kinds.answer.mathematics import words
+from haloforge.judge.kinds.answer.mathematics.notation import split_members
 
 NUMBER = r"[-+−]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d+)?"
 
@@ -113,16 +114,3 @@ def is_sequence(expected: str, question: str) -> bool:
     if len(members) < 2 or all("=" in member for member in members):
         return False
     return bool(_ASKS_FOR_ORDER.search(question)) or not _ASKS_FOR_SET.search(question)
-
-
-def split_members(text: str) -> list[str]:
-    """Split a text at the commas and semicolons outside of brackets."""
-    members = [""]
-    depth = 0
-    for character in re.sub(r"\\[,;]", " ", text):
-        depth += (character in "([{") - (character in ")]}")
-        if character in ",;，" and not depth:
-            members.append("")
-        else:
-            members[-1] += character
-    return [member for member in members if member.strip()]

@@ -1,4 +1,7 @@
-"""Rewrites mathematics in plain text and Unicode as the LaTeX that math-verify reads."""
+"""Rewrites mathematics in plain text and Unicode as the LaTeX that math-verify reads.
+
+The sandbox imports this module, so it imports nothing of haloforge.
+"""
 
 from __future__ import annotations
 
@@ -86,3 +89,16 @@ def _find_end_of_group(text: str, start: int) -> int:
         if not depth:
             return index + 1
     return len(text) + 1
+
+
+def split_members(text: str) -> list[str]:
+    """Split a text at the commas and semicolons outside of brackets."""
+    members = [""]
+    depth = 0
+    for character in re.sub(r"\\[,;]", " ", text):
+        depth += (character in "([{") - (character in ")]}")
+        if character in ",;，" and not depth:
+            members.append("")
+        else:
+            members[-1] += character
+    return [member for member in members if member.strip()]

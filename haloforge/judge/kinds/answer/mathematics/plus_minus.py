@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from itertools import product
 
-from haloforge.judge.kinds.answer.mathematics.kinds import split_members
+from haloforge.judge.kinds.answer.mathematics.notation import split_members
 
 _SIGN = re.compile(r"\\(pm|mp)(?![a-zA-Z])")
 _SET = re.compile(r"(?:\\left)?\\\{(.*?)(?:\\right)?\\\}", re.S)

@@ -8,7 +8,7 @@ import pytest
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.records import Solution
-from haloforge.judge.kinds.answer import mathematics
+from haloforge.judge.kinds.answer.mathematics import verifier as mathematics
 from haloforge.judge.tasks.prompts import parse_task
 from haloforge.judge.tasks.writing import format_prompt_row
 from haloforge.judge.verifiers import check_tasks, get_verifier

@@ -599,10 +599,10 @@ def test_a_self_test_that_fails_is_told_and_an_absent_tool_is_not_a_failure(monk
 
 def test_a_self_test_that_fails_is_exit_code_1(place):
     code = (
-        "from haloforge.judge.verifiers import self_test\n"
+        "from haloforge.judge.verifiers import registry, self_test\n"
         "from haloforge.commands import cli\n"
         "self_test.TEST_PROGRAMS['c'] = self_test.TEST_PROGRAMS['c'].replace('n;', 'm;')\n"
-        "verifiers.VERIFIERS = {'gcc': verifiers.VERIFIERS['gcc']}\n"
+        "registry.VERIFIERS = {'gcc': registry.VERIFIERS['gcc']}\n"
         "import sys; sys.argv[1:] = ['verifiers', 'list']; cli.main()\n"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)

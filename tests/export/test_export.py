@@ -159,7 +159,7 @@ def test_an_adapter_of_a_model_from_the_hub_names_it_and_loads_without_our_cache
     build_adapter(base, adapter := tmp_path / "adapter")
     cycles = [
         {"cycle": 0, "eval": {"a": {"prompts": 4, "greedy": 0.5}}},
-        {"cycle": 1, "eval": {"a": {"prompts": 4, "greedy": 0.75}}},
+        {"cycle": 1, "eval": {"a": {"prompts": 4, "greedy": 0.75, "intervals": {"greedy": (0.3, 0.95)}}}},
     ]
     make_portable(adapter, base, "mine", make_statistics() | {"best_cycle": 1, "cycles": cycles})
     card = (adapter / "README.md").read_text()

@@ -1,4 +1,4 @@
-"""Reads and writes files of tasks or SFT rows, and extracts their questions."""
+"""Reads and writes files of tasks or SFT rows, and finds the rows that leak evaluation data."""
 
 from __future__ import annotations
 
@@ -6,24 +6,18 @@ import contextlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from haloforge.core.errors import BadInput
 from haloforge.core.files import format_json_line, hold_output, replace_file, replace_files
 from haloforge.core.ownership import remember_written, require_own_file, was_written
-from haloforge.core.records import Task
 from haloforge.data.overlap import Leak, find_leaks
 from haloforge.judge.api.importers import (
-    add_solution,
+    extract_question,
+    extract_questions,
     find_base_folder,
     find_source,
-    is_sql_row,
-    list_images,
-    parse_prompt,
-    parse_sft_row,
-    parse_task,
     read_placed_rows,
     rebase_row,
 )
-from haloforge.judge.api.tasks import Row, get_subject
+from haloforge.judge.api.tasks import Row
 
 SPLIT_COMMAND = "data split"
 
@@ -75,49 +69,12 @@ def _format_lines(path: Path, rows: Iterable[Row], folder: Path) -> Iterator[str
     return (format_json_line(rebase_row(row, folder, path)) for row in rows)
 
 
-def extract_question(row: Row, folder: Path = Path()) -> str:
-    """Return what a row asks: the first question of a conversation, the text of a prompt, or a plain text.
-
-    A row with images is identified by them, because training on one question about an image leaks its content.
-
-    Args:
-        folder: where the row's images are, if it names them by relative paths.
-    """
-    return _list_questions(row, folder)[0]
-
-
-def _list_questions(row: Row, folder: Path) -> list[str]:
-    if images := list_images(row, folder):
-        return [get_subject(Task("", "", images=images))]
-    with contextlib.suppress(BadInput):  # SFT rows may name a database that is not on this machine
-        if is_sql_row(row):
-            return [get_subject(parse_task(row, folder))]
-    with contextlib.suppress(BadInput):
-        if answers := list(parse_sft_row(row)):
-            last = answers[-1]
-            earlier_questions = [turn.text for turn in last.before if turn.role == "user"]
-            return [*earlier_questions, last.prompt or last.family]
-    return [get_subject(parse_task(row, folder, keep_unread=True))]
-
-
-def parse_for_grouping(row: Row, folder: Path) -> Task:
-    """Return a task as a run reads it. An SFT row becomes its first question, with its answer as the reference."""
-    answers = []
-    with contextlib.suppress(BadInput):
-        answers = list(parse_sft_row(row))
-    with contextlib.suppress(BadInput):
-        task = parse_prompt(row, folder, keep_unread=True)
-        if task.has_checks or add_solution(task).reference or not answers:
-            return task
-    return Task("", extract_question(row, folder), reference=answers[0].completion if answers else None)
-
-
 def find_leaking_rows(rows: Sequence[Row], folder: Path, against: Iterable[str], words: int) -> dict[int, Leak]:
     """Return, by row number, the leaks between the rows' questions and these datasets or files."""
     questions = []
     row_numbers = []
     for number, row in enumerate(rows):
-        for question in _list_questions(row, folder):
+        for question in extract_questions(row, folder):
             questions.append(question)
             row_numbers.append(number)
 

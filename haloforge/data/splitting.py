@@ -13,10 +13,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from haloforge.core.records import Task
-from haloforge.data.files import parse_for_grouping
 from haloforge.data.grouping import group_tasks, write_question
 from haloforge.data.overlap import assign_groups
-from haloforge.judge.api.importers import parse_task
+from haloforge.judge.api.importers import parse_for_grouping, parse_task
 from haloforge.judge.api.tasks import Row, get_family, get_kind
 
 TRAINING = 0

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
@@ -10,22 +9,19 @@ from statistics import quantiles
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
-from haloforge.data.files import extract_question
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.judge.api.answers import languages_of
 from haloforge.judge.api.importers import (
-    FieldRecord,
     FieldReport,
     ImportOptions,
     add_solution,
+    extract_question,
     find_base_folder,
-    import_prompt,
-    list_images,
+    import_task_or_answers,
     map_columns,
-    parse_sft_row,
     read_all_rows,
 )
-from haloforge.judge.api.tasks import Row, SftRow, get_profile, log_progress
+from haloforge.judge.api.tasks import SftRow, get_profile, log_progress
 
 
 def describe_file(path: Path, columns: Mapping[str, str] | None = None) -> Iterator[str]:
@@ -38,7 +34,7 @@ def describe_file(path: Path, columns: Mapping[str, str] | None = None) -> Itera
     errors: Counter[str] = Counter()
     for row in log_progress(rows, f"{path.name}: counted"):
         try:
-            parsed, record = _read_row(row, folder, options)
+            parsed, record = import_task_or_answers(row, folder, options)
             fields.add(path.name, row, record)
             if isinstance(parsed, Task):
                 tasks.append(parsed)
@@ -86,21 +82,6 @@ def _describe_tasks(tasks: list[Task]) -> Iterator[str]:
         yield f"test cases of a prompt: {_format_range(cases)}"
     with_reference = sum(add_solution(task).reference is not None for task in tasks)
     yield f"with a right answer: {with_reference}"
-
-
-def _read_row(row: Row, folder: Path, options: ImportOptions) -> tuple[Task | list[SftRow], FieldRecord]:
-    """Parse a row as a task if it has tests or images, and as SFT rows if it has only an answer."""
-    with contextlib.suppress(BadInput):
-        task, record = import_prompt(row, folder, options)
-        if task.has_checks or task.images:
-            return task, record
-
-    record = FieldRecord()
-    mapped = map_columns(row, options.columns, record)
-    if not list_images(mapped, folder):
-        with contextlib.suppress(BadInput):
-            return list(parse_sft_row(mapped, record=record)), record
-    return import_prompt(row, folder, options)
 
 
 def _counts(names: Iterable[str]) -> str:

@@ -17,7 +17,7 @@ from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_write_error
 from haloforge.core.launch import format_command
-from haloforge.data.files import parse_for_grouping, write_rows
+from haloforge.data.files import write_rows
 from haloforge.data.grouping import write_question
 from haloforge.data.mining import Options, mine_project
 from haloforge.data.mining.kinds import KIND_NAMES
@@ -36,6 +36,7 @@ from haloforge.judge.api.importers import (
     find_base_folder,
     has_only_data,
     list_source_files,
+    parse_for_grouping,
     read_all_rows,
     write_prompts,
 )

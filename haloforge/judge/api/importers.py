@@ -9,9 +9,8 @@ if TYPE_CHECKING:
     from haloforge.judge.importers.columns import map_columns
     from haloforge.judge.importers.conversations import read_sft_rows
     from haloforge.judge.importers.conversations.rows import parse_sft_row
-    from haloforge.judge.importers.field_use import FieldRecord, FieldReport
+    from haloforge.judge.importers.field_use import FieldReport
     from haloforge.judge.importers.foreign_rows import (
-        list_images,
         read_all_rows,
         read_joined_rows,
         read_placed_rows,
@@ -26,6 +25,12 @@ if TYPE_CHECKING:
     from haloforge.judge.importers.guesses.questions import split_reference
     from haloforge.judge.importers.guesses.sql import is_sql_row
     from haloforge.judge.importers.guesses.tool_use import parse_calls
+    from haloforge.judge.importers.mixed_rows import (
+        extract_question,
+        extract_questions,
+        import_task_or_answers,
+        parse_for_grouping,
+    )
     from haloforge.judge.importers.replies import has_fences
     from haloforge.judge.importers.shapes import image_sets
     from haloforge.judge.importers.shapes.functions import find_mbpp_head, find_mbpp_split
@@ -49,7 +54,6 @@ if TYPE_CHECKING:
     from haloforge.judge.importers.task_files import (
         Untested,
         add_solution,
-        import_prompt,
         parse_prompt,
         parse_task,
         read_prompts,

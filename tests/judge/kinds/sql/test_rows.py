@@ -12,11 +12,12 @@ from typer.testing import CliRunner
 from haloforge import build_sql_prompt
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
-from haloforge.data.files import extract_question, write_rows
+from haloforge.data.files import write_rows
 from haloforge.jobs.preparation.raft import prepare_run
 from haloforge.jobs.preparation.unfit_tasks import drop_unusable_queries
 from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.importers.foreign_rows import read_all_rows, write_prompts
+from haloforge.judge.importers.mixed_rows import extract_question
 from haloforge.judge.importers.task_files import parse_prompt
 from haloforge.judge.importers.typed import read_tests
 from haloforge.judge.kinds import get_subject

@@ -3,7 +3,7 @@ PYTHON ?=
 RUN := .venv/bin/python
 WORKERS := -n 2 --dist loadgroup --no-loadscope-reorder
 PYTEST := $(RUN) -m pytest $(WORKERS)
-QUICK_TESTS := test_layers.py core config/test_config.py judge/answers judge/tasks/test_compare.py judge/tasks/test_prompts.py \
+QUICK_TESTS := test_layers.py core config/test_config.py judge/answers judge/test_compare.py judge/tasks/test_prompts.py \
 	engine/test_seeds.py engine/test_sync_check.py run/loop run/test_metrics.py evaluation generators stats/test_interval.py \
 	stats/test_paired_gain.py benchmark/test_comparing.py
 DEMO_REAL = $(RUN) -m haloforge.raft --config demo_real.yaml $(if $(MODEL),--model $(MODEL)) $(if $(SEED),--set seed=$(SEED))

@@ -114,7 +114,7 @@ class Mining:
     constructor: str = ""
     """The name of the constructor method."""
     outer_helpers: tuple[str, ...] = ()
-    """The kinds of an answer's helpers (projects/helpers.py) that cannot be nested in a function."""
+    """The kinds of an answer's helpers (kinds/project/helpers.py) that cannot be nested in a function."""
     runs_own_tests: str = ""
     """A function that tells from its manifest whether a workspace member can run its own tests. By default all can."""
     lists_packages: str = ""

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.xdist_group("boxes")  # they look for processes by name
         pytest.param("sandbox/test_calls.py", marks=pytest.mark.long),
         pytest.param("sandbox/test_zygotes.py", marks=pytest.mark.long),
         pytest.param("verifiers/test_verifiers.py", marks=pytest.mark.long),
-        pytest.param("verifiers/test_checkers.py", marks=pytest.mark.long),
+        pytest.param("kinds/program/test_checkers.py", marks=pytest.mark.long),
     ],
 )
 def test_all_of_it_holds_for_an_ordinary_user(file):

@@ -57,7 +57,7 @@ def samples_to_2(record: Record, files: Files) -> None:
     if "prompt_digests" not in record:
         _convert_identity(record, files)
     record["prompts"] = _UNRECORDED  # format 1 hashed them in another way
-    record["hidden_fields"] = ["language", "system", "context", "values"]
+    record["hidden_fields"] = ["language", "system", "context", "choices", "values"]
 
     if "start" in record["model"]:
         form = upgrade_stored_settings(record["prompt_form"])

@@ -53,7 +53,7 @@ def read_prompts(
             "all" reads them for a reward function.
         bad: gets all rows that cannot be read, and refuses them or leaves them out. Without it the first is refused.
         columns: says in which column a field is, such as {"prompt": "input", "answer": "target"}.
-        hidden: which of `system`, `context` and an SQL database's `values` the prompts leave out.
+        hidden: which of `system`, `context`, `choices` and an SQL database's `values` the prompts leave out.
         report: gets what became of each field. Without it, the unread fields are logged.
 
     Raises:

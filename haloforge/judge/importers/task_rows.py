@@ -51,7 +51,7 @@ class ImportOptions:
     keep_unread: KeepUnread = False
     columns: Columns = field(default_factory=dict)
     hidden: Collection[str] = ()
-    """The form of the prompts: which of `language`, `system`, `context` and an SQL database's `values` they lack.
+    """Which of `language`, `system`, `context`, `choices` and an SQL database's `values` the prompts lack.
 
     With `unfinished_episodes`, a reference episode without an answer is not refused.
     """
@@ -96,7 +96,8 @@ def import_row(written: Row, folder: Path, options: ImportOptions) -> ImportedRo
 def has_images(written: Row, folder: Path, options: ImportOptions) -> bool:
     """Whether a row has images, in any of the places where data sets keep them. Raises BadInput for a damaged one."""
     row = map_columns(written, options.columns)
-    return bool(images.parse_images(shapes.translate_row(row, shapes.find_set_format(row), FieldRecord(), {}), folder))
+    translated = shapes.translate_row(row, shapes.find_set_format(row), FieldRecord(), {}, options.hidden)
+    return bool(images.parse_images(translated, folder))
 
 
 def _leave_to_verifier(written: Row, folder: Path, options: ImportOptions, reason: str) -> ImportedRow:
@@ -176,7 +177,7 @@ def _import_fields(row: Row, plain: Row, mapped: Row, folder: Path, options: Imp
     shape = None if mapped.keys() & {"tests", "answer", "answers"} else shapes.find_set_format(marked)
     origin = shapes.find_origin(marked, shape, record)
     empty_field = checks.find_empty_field(row)
-    row = shapes.translate_row(row, shape, record, mapped)
+    row = shapes.translate_row(row, shape, record, mapped, options.hidden)
 
     hidden = ("system", "context") if origin.get("is_measured") else options.hidden  # a benchmark's prompt is fixed
     own = questions.import_question(row, hidden, record) | questions.import_reference(row, options.hidden, record)

@@ -14,7 +14,7 @@ ALL_SETS = "all sets"
 def record_task_rules(run: Record, is_before_0_5: bool) -> None:
     identity = run["identity"]
     # `values` are those of an SQL task's database. A reference episode without an answer was passed over.
-    hidden = ["system", "context", "values", "unfinished_episodes"]
+    hidden = ["system", "context", "choices", "values", "unfinished_episodes"]
     if not identity.get("generation", {}).get("tell_language"):
         hidden.append("language")
     if "tools_digest" not in identity:  # releases up to 0.5 ignored the column

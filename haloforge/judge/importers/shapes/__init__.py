@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import re
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from functools import lru_cache, partial
 from pathlib import Path
@@ -105,11 +105,12 @@ def report_sets(path: Path, names: Counter[str]) -> None:
         )
 
 
-def translate_row(row: Row, shape: RowFormat | None, record: FieldRecord, mapped: Row) -> Row:
+def translate_row(row: Row, shape: RowFormat | None, record: FieldRecord, mapped: Row, hidden: Collection[str]) -> Row:
     """Translate a row of this format, or of none, into haloforge's own fields.
 
     Args:
         mapped: the fields that the user's mapping of columns has set. No format overrules them.
+        hidden: see `ImportOptions`.
 
     Raises:
         BadInput: the row matches a known dataset, but is malformed or cannot be checked.
@@ -126,7 +127,11 @@ def translate_row(row: Row, shape: RowFormat | None, record: FieldRecord, mapped
         # A format may still add starter code to a mapped prompt, or rewrite mapped tests.
         kept = {name: value for name, value in mapped.items() if name not in ("prompt", "tests")}
         row = {key: value for key, value in (row | changes | kept).items() if value is not None}
-    return _add_question(image_questions.read_question(_parse_structures(row), record), record)
+
+    row = image_questions.read_question(_parse_structures(row), record)
+    if "choices" not in hidden:
+        row = image_questions.show_text_options(row, record)
+    return _add_question(row, record)
 
 
 def _drop_other_questions(row: Row, shape: RowFormat) -> Row:

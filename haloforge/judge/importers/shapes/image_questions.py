@@ -25,6 +25,7 @@ _OPTION_COLUMN_PATTERNS = ("{}", "choice_{}", "option_{}")
 """Patterns for field names in rows that have one field per option; {} is the option's letter."""
 _INDEX_FIELDS = ("answer_index", "answer_idx", "correct_choice_idx")
 """Fields that hold the right option's index."""
+_QUESTION_FIELDS = ("prompt", "question", "text", "problem", "messages")
 _ANSWER_FIELDS = ("answer", "answers")
 _NUMBERED_IMAGE_FIELDS = tuple(f"image_{number}" for number in range(1, 10))
 _IMAGE_PLACEHOLDER = re.compile(
@@ -42,11 +43,15 @@ def read_question(row: Row, record: FieldRecord) -> Row:
             row = {key: value for key, value in {**row, **changes}.items() if value is not None}
         if not _has_images(row) or row.get("tests"):
             break
-    return row if _has_images(row) else _show_text_options(row, record)
+    return row
 
 
-def _show_text_options(row: Row, record: FieldRecord) -> Row:
+def show_text_options(row: Row, record: FieldRecord) -> Row:
     """Put a list of options below a question that has an expected answer, as in MMLU. Other rows are unchanged."""
+    has_question = any(row.get(name) for name in _QUESTION_FIELDS)  # the row of a model's answer needs none
+    if _has_images(row) or not has_question:
+        return row
+
     options = next(filter(None, (parse_structure(row.get(name)) for name in _OPTION_LIST_FIELDS)), None)
     if not isinstance(options, list) or find_answer_field(row) != "answer" or isinstance(row["answer"], list):
         return row
@@ -56,6 +61,8 @@ def _show_text_options(row: Row, record: FieldRecord) -> Row:
         row = row | {"answer": str(row["answer"])}
     changes = _show_options(row, record)
     letter = changes.pop("answers")[0]  # the verifier also accepts the option's text
+    for name in _OPTION_LIST_FIELDS:  # a user's verifier finds the options in the metadata
+        changes.pop(name, None)
     return {key: value for key, value in (row | changes).items() if value is not None} | {"answer": letter}
 
 
@@ -164,7 +171,7 @@ def _show_options(row: Row, record: FieldRecord) -> Row:
     right_answers = row[answer_field] if isinstance(row[answer_field], list) else [row[answer_field]]
     letters = [_find_letter(answer, answer_field, options) for answer in right_answers]
 
-    question_field = read_first_field(row, ("prompt", "question", "text", "problem", "messages")) or "prompt"
+    question_field = read_first_field(row, _QUESTION_FIELDS) or "prompt"
     turns = parse_turns(row[question_field], question_field) if is_conversation(row.get(question_field)) else ()
     question = turns[-1].text if turns else read_text_field(row, question_field)
     hint = read_text_field(row, "hint")

@@ -7,6 +7,7 @@ import contextlib
 import json
 import logging
 from collections import Counter
+from pathlib import Path
 
 import pytest
 from hypothesis import given, settings
@@ -19,7 +20,8 @@ from haloforge.data.prepare import TEMPLATES
 from haloforge.judge.importers.answer_files import read_answers
 from haloforge.judge.importers.conversations import read_sft_rows
 from haloforge.judge.importers.conversations.rows import parse_sft_row
-from haloforge.judge.importers.task_files import parse_prompt
+from haloforge.judge.importers.task_files import import_prompt, parse_prompt, parse_task
+from haloforge.judge.importers.task_rows import ImportOptions
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.judge.tasks.writing import format_prompt_row
@@ -218,3 +220,14 @@ def test_any_row_is_refused_in_words_or_read(folder, base, changes):
 def test_a_question_without_an_image_shows_its_choices(choices, answer):
     task = parse_prompt({"question": "2 + 2?", "choices": choices, "answer": answer})
     assert (task.text, task.solution.answers) == ("2 + 2?\nA. 3\nB. 4\nC. 1", ("B",))
+    assert task.metadata == {"choices": choices}
+    assert parse_prompt(format_prompt_row(task)) == task
+
+
+def test_choices_are_left_alone_where_no_prompt_shows_them():
+    row = {"question": "2 + 2?", "choices": ["3", "4"], "answer": "B"}
+    stored, _ = import_prompt(row, Path(), ImportOptions(hidden=["choices"]))
+    assert stored.text == "2 + 2?"
+
+    assert parse_task({"choices": ["3", "4"], "answer": "B"}).solution.answers == ("B",)
+    assert parse_prompt(row | {"answer": "A and B"}, keep_unread="all").metadata["answer"] == "A and B"

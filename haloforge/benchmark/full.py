@@ -8,18 +8,17 @@ from typing import Any
 
 from haloforge import config as schema
 from haloforge.benchmark import comparing, job
-from haloforge.benchmark.definition import Benchmark, require_own_result
+from haloforge.benchmark.definition import require_own_result
 from haloforge.benchmark.figures import choose_ks
 from haloforge.benchmark.results import Result, format_result, read_result
+from haloforge.benchmark.samples_folder import SamplesFolder
+from haloforge.benchmark.tasks import BenchmarkTasks, TaskReader
 from haloforge.config import RaftConfig, ResolvedConfig
 from haloforge.core.ownership import has_mark, require_own_file
 from haloforge.core.paths import format_path
-from haloforge.data.grouping import take_with_groups
 from haloforge.jobs import raft
 from haloforge.jobs.child import call_in_child
-from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks_for
 from haloforge.jobs.preparation.tools import use_environment_reward
-from haloforge.judge.api.importers import name_source
 from haloforge.model.metadata import read_json_object
 from haloforge.progress.terminal import show
 from haloforge.run.folders.output import OutputFolder
@@ -104,14 +103,18 @@ def measure_before_and_after(
 def _measure(
     config: RaftConfig, held_out: str, training: str, samples: int, model: str, file: Path, fresh: bool, quiet: bool
 ) -> Result:
-    config = use_environment_reward(config)
-    bad_rows = make_bad_rows(config)
+    config = use_environment_reward(config).with_values({"prompts": held_out})
     # As in a run, the training tasks help to find which of the measured tasks are related.
-    related = read_tasks_for(config, training, bad=make_bad_rows(config)).values()
-    tasks, groups = take_with_groups(read_tasks_for(config, held_out, bad=bad_rows).values(), None, related)
+    reader = TaskReader(config, group_with=training)
 
-    benchmark = Benchmark(config, name_source(held_out), tasks, file, samples, choose_ks(None, samples), groups=groups)
-    result = job.measure_model(benchmark.without_bad_rows(bad_rows), model, fresh, quiet)
+    def read_as_before(_: SamplesFolder | None) -> BenchmarkTasks:
+        """Both measurements need the same prompts, so the first one's folder decides on their form."""
+        first = SamplesFolder(file.with_stem(BEFORE))
+        return reader.read(first if first.LAYOUT.has_record(first.path) else None)
+
+    ks = choose_ks(None, samples)
+    benchmark = job.define_benchmark(config, reader.name, read_as_before, file, samples=samples, ks=ks)
+    result = job.measure_model(benchmark, model, fresh, quiet)
     show(*format_result(result, format_path(file)))
     return result
 

@@ -9,6 +9,7 @@ import pytest
 from typer.testing import CliRunner
 
 from haloforge.benchmark import full, job
+from haloforge.core.errors import BadInput
 from haloforge.jobs import raft
 from haloforge.judge.importers.answer_files import RowAnswer
 from tests.support.cli import app
@@ -49,6 +50,19 @@ def test_each_job_gets_the_users_settings_and_a_second_call_runs_them_again(tmp_
     assert (runs[0].prompts, runs[0].output_dir) == ("builtin:functions/train.jsonl", str(tmp_path / "raft"))
     assert "builtin:functions/heldout.jsonl" in str(runs[0].evaluation.prompts)
     assert json.loads((tmp_path / "summary.json").read_text())["models"]["m"]["after"]["tasks"] == 1
+
+
+def test_the_model_is_measured_with_the_prompts_that_it_is_trained_on(tmp_path, monkeypatch):
+    def measure(benchmark, *_):
+        (task,) = benchmark.tasks.values()
+        raise BadInput(task.text)
+
+    tasks = tmp_path / "tasks.jsonl"
+    tasks.write_text(json.dumps({"prompt": "Print 1.", "language": "python", "expected_output": "1"}))
+    monkeypatch.setattr(job, "measure_model", measure)
+    monkeypatch.setattr(full, "call_in_child", lambda work, *arguments, quiet: work(*arguments))
+    options = ["--model=m", f"--prompts={tasks}", f"--held-out={tasks}", f"--output={tmp_path / 'out'}"]
+    assert "Write the answer in Python." in CliRunner().invoke(app, ["benchmark", "full", *options]).output
 
 
 @pytest.mark.long

@@ -26,6 +26,7 @@ from haloforge.judge.api.tasks import (
     get_form,
     make_white_image,
     name_function,
+    remove_language_hint,
 )
 
 Question = tuple[Task, Form]
@@ -135,11 +136,14 @@ def add_examples(tasks: Mapping[str, Task], solved: Iterable[Task]) -> dict[str,
     Examples come from the shorter half, and a whole category shares them, so that the engine can cache the prefix.
     """
     # An example must not reveal an evaluated task, or a project function that an evaluated task was mined from.
-    protected = {task.text for task in tasks.values()}
+    protected = {remove_language_hint(task.text) for task in tasks.values()}
     protected |= set(filter(None, map(get_family, tasks.values())))
 
+    def is_harmless(example: Task) -> bool:
+        return protected.isdisjoint((remove_language_hint(example.text), get_family(example)))
+
     candidates = [example for example in solved if example.reference and not example.images]
-    usable = [example for example in candidates if protected.isdisjoint((example.text, get_family(example)))]
+    usable = list(filter(is_harmless, candidates))
     if not usable:
         raise BadInput('--few-shot needs tasks with a "reference", and other ones than are measured, or a run')
     return _prepend_examples(tasks, usable, _write_reference)

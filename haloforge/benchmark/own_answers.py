@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile
 from haloforge.core.records import PASSED, SCORED, Task
 from haloforge.data.overlap import find_leaks
+from haloforge.judge.api.tasks import remove_language_hint
 from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 
@@ -85,9 +87,16 @@ def _drop_measured(examples: list[Task], measured: Collection[Task]) -> list[Tas
     leaks = find_leaks([example.text for example in examples], named_texts, one_author=True)
     leaked = {examples[leak.text_index].id for leak in leaks}
 
-    # A run may have added the language or a signature to a prompt, but it keeps the task's id.
-    measured_texts = dict(named_texts)
+    # Either prompt may have a language, a context or a signature that the other lacks, after the same question.
+    measured_texts = {id_: remove_language_hint(text).strip() for id_, text in named_texts}
+    beginnings = {beginning for text in measured_texts.values() for beginning in _list_beginnings(text)}
     for example in examples:
-        if example.id in measured_texts and measured_texts[example.id].strip() in example.text:
+        has_same_id = example.id in measured_texts and measured_texts[example.id] in example.text
+        if has_same_id or remove_language_hint(example.text).strip() in beginnings:
             leaked.add(example.id)
     return [example for example in examples if example.id not in leaked]
+
+
+def _list_beginnings(text: str) -> Iterator[str]:
+    """Yield the text up to the end of each of its paragraphs."""
+    return map(str.strip, accumulate(text.split("\n\n"), "{}\n\n{}".format))

@@ -117,3 +117,13 @@ def test_the_command_shows_a_runs_answers_and_reports_the_human_fixes(tmp_path, 
     result = json.loads((tmp_path / "result.json").read_text())
     assert (result["greedy"], result["human_fix"]) == (1.0, 0.5)
     assert "human_fix: the greedy answer is the fix" in done.output
+
+
+def test_a_measured_task_is_no_example_though_its_prompt_has_gained_a_context_or_a_language(tmp_path):
+    run = finish_run(tmp_path / "run")
+    first, second, *others = read_own_answers(run, [])
+    measured = [
+        Task(first.id, f"{first.text}\n\nWrite the answer in C."),
+        Task("generated", f"{second.text}\n\nAnn lives in Paris, and Bob lives in Rome."),
+    ]
+    assert read_own_answers(run, measured) == others

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import re
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import reduce
+from operator import and_
 from statistics import fmean
 from typing import Any
 
@@ -30,6 +34,7 @@ COMPARED_SETTINGS = (
     "tasks",
 )
 """Settings that must be equal for a fair comparison."""
+_GENERATED_ID = re.compile(r"[0-9a-f]{16}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +55,23 @@ class ResultDifference:
 def have_same_tests(*problems: Mapping[str, Any]) -> bool:
     """Whether these entries of one task have the same digest of tests. Entries without a digest match any."""
     return len({problem["tests"] for problem in problems if problem.get("tests")}) <= 1
+
+
+def count_reworded(*results: Result) -> int:
+    """Count the tasks that all results have with the same tests, but under different ids.
+
+    The id of a row without one is a digest that covers its prompt, so it changes with the prompt.
+    """
+    if len({(result.get("settings") or {}).get("tasks") for result in results}) == 1:
+        return 0
+    shared_ids = set.intersection(*(set(get_problems(result)) for result in results))
+
+    def count_unshared(result: Result) -> Counter[str]:
+        problems = get_problems(result)
+        ids = filter(_GENERATED_ID.fullmatch, problems.keys() - shared_ids)
+        return Counter(problems[id_]["tests"] for id_ in ids if problems[id_].get("tests"))
+
+    return reduce(and_, map(count_unshared, results)).total()
 
 
 def compare_results(first: Result, second: Result) -> ResultDifference | None:
@@ -179,7 +201,9 @@ def list_differing_settings(first: Result, second: Result) -> list[str]:
 def _have_same_tasks(first: Result, second: Result) -> bool:
     old = get_problems(first)
     new = get_problems(second)
-    return old.keys() == new.keys() and all(have_same_tests(old[id_], new[id_]) for id_ in old)
+    shared_ids = old.keys() & new.keys()
+    has_all = len(old) == len(new) == len(shared_ids) + count_reworded(first, second)
+    return has_all and all(have_same_tests(old[id_], new[id_]) for id_ in shared_ids)
 
 
 def describe_form(result: Result) -> str:

@@ -113,9 +113,11 @@ def _find_common_tasks(results: Results, needs_greedy: bool, needs_samples: bool
     common = unseen or same_tests
 
     max_given = max(result.get("tasks_given") or 0 for result in results.values())
-    total = max(len(ids), max_given)
+    reworded = comparing.count_reworded(*results.values())
+    total = max(len(ids) - reworded, max_given)  # a reworded task has two ids
     missing = {
-        "without an answer in some result": total - len(answered),
+        "without an answer in some result": total - len(answered) - reworded,
+        "with different prompts": reworded,
         "with different tests": len(answered) - len(same_tests),
         "that a model was trained on": len(same_tests) - len(common),
     }
@@ -178,6 +180,11 @@ def _list_warnings(results: Results, files: Mapping[str, Path]) -> list[str]:
     warnings = []
     if any(key != "form" for key in differing_keys):
         warnings.append(_describe_differing_settings(differing_keys, served))
+    if reworded := comparing.count_reworded(*results.values()):
+        warnings.append(
+            f"Warning: {reworded} tasks have the same tests but different prompts, and no `id` by which to pair them. "
+            "To compare them, measure the earlier model again with --fresh."
+        )
     if "form" in differing_keys:
         warnings.append(_describe_differing_forms(results, files, served))
     return warnings

@@ -67,6 +67,17 @@ def test_a_ranking_counts_only_tasks_that_all_have_answered_with_the_same_tests(
     assert "no ranking" in rank_results({"ours": measure(1), "halo-forge": {"pass_at_k": {"1": 0.5}}}, {}).scope
 
 
+def test_a_row_without_an_id_whose_prompt_has_changed_is_not_called_unanswered():
+    def make(digest, ids):
+        outcomes = {16 * id_: TaskOutcome(0, 0, 0, True, False, "", "c", tests=f"t{n}") for n, id_ in enumerate(ids)}
+        return summarise_outcomes(outcomes, (), ()) | {"settings": {"tasks": digest}}
+
+    ranking = rank_results({"old": make("1", "abc"), "new": make("2", "ade")}, {})
+    assert ranking.scope == "Ranked over 1 of 3 tasks; missing: 2 with different prompts."
+    assert "differ in prompts." in ranking.warnings[0]
+    assert "--fresh" in ranking.warnings[1]
+
+
 def test_without_samples_the_greedy_answers_that_were_cut_off_are_counted():
     outcomes = {str(n): TaskOutcome(0, 0, 0, False, n == 0, "", "python") for n in range(4)}
     assert summarise_outcomes(outcomes, (), ())["cut_off"] == 0.25

@@ -68,7 +68,7 @@ def train(
     with exit_on_error(debug, quiet):
         from haloforge.data.image_tasks import IMAGE_SETS, find_own_file, load_image_tasks, write_tasks
         from haloforge.data.prepare import is_for_evaluation
-        from haloforge.judge.api.importers import is_hub_name
+        from haloforge.judge.api.importers import is_hub_name, narrow_to_own_rows
 
         settings = PRESETS | collect_settings(flag_values, set_)
         requested = raft.resolve_config(config, settings, fresh).config
@@ -85,7 +85,7 @@ def train(
         tasks = load_image_tasks(dataset, split, input, limit, columns)
         uses_whole_file = dataset not in IMAGE_SETS and limit is None
         if columns:
-            settings["columns"] = columns if uses_whole_file else {}
+            settings["columns"] = columns if uses_whole_file else narrow_to_own_rows(columns)
         if not uses_whole_file:
             settings["prompts"] = str(write_tasks(dataset, tasks.values()))
         elif is_hub_name(dataset):  # the run stores the commit, and not the place of this machine's copy

@@ -20,6 +20,7 @@ from haloforge.improve.job import Job
 from haloforge.improve.measuring import read_part
 from haloforge.improve.steps import EXPORT_STEP, allow_failure
 from haloforge.jobs.preparation.start import find_start
+from haloforge.judge.api.importers import narrow_to_own_rows
 from haloforge.progress.terminal import show
 from haloforge.run.folders.run import VALIDATION_FILES, RunFolder
 from haloforge.run.folders.statistics import Checkpoint
@@ -48,7 +49,7 @@ def export_best(job: Job, choice: Choice) -> None:
     if count_rows(folder.validation):
         attempts.insert(0, ("gguf", {"prompts": str(folder.validation), **_choose_quantisation(job, choice)}))
 
-    config = job.config.model_copy(update={"columns": {}})  # the validation tasks are rows of our own
+    config = job.config.model_copy(update={"columns": narrow_to_own_rows(job.config.columns)})
     for form, options in attempts:
         shutil.rmtree(folder.export, ignore_errors=True)  # an unfinished export may have left files
         work = partial(_export, str(folder.path / choice.model), form, str(folder.export), config=config, **options)

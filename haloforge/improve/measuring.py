@@ -33,6 +33,7 @@ from haloforge.improve.job import Job
 from haloforge.improve.steps import allow_failure
 from haloforge.jobs.preparation.general import with_builtin_verifier
 from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks, read_tasks_for
+from haloforge.judge.api.importers import narrow_to_own_rows
 from haloforge.judge.api.provenance import digest_verifier_code
 from haloforge.judge.api.tasks import get_kind
 from haloforge.progress.terminal import show, summarise_error
@@ -187,8 +188,9 @@ def _run_benchmark(make: _MakeBenchmark, folder: ImproveFolder, config: RaftConf
 
 
 def read_part(config: RaftConfig, file: Path) -> dict[str, Task]:
-    """Read a part of the split. Its rows are our own, so the user's mapping of columns is not for them."""
-    return read_tasks_for(config.model_copy(update={"columns": {}}), str(file), bad=make_bad_rows(config))
+    """Read a part of the split, whose rows are our own."""
+    config = config.model_copy(update={"columns": narrow_to_own_rows(config.columns)})
+    return read_tasks_for(config, str(file), bad=make_bad_rows(config))
 
 
 def _read_test_tasks(folder: ImproveFolder, config: RaftConfig, output: Path) -> Benchmark:

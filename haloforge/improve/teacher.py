@@ -19,7 +19,7 @@ from haloforge.improve.job import Job
 from haloforge.improve.request import TeacherRequest
 from haloforge.improve.steps import allow_failure
 from haloforge.jobs import raft
-from haloforge.judge.api.importers import read_prompts, write_prompts
+from haloforge.judge.api.importers import narrow_to_own_rows, read_prompts, write_prompts
 from haloforge.judge.api.verdicts import Judge
 from haloforge.progress.terminal import show
 from haloforge.run.folders.run import FORECAST_FILES
@@ -45,7 +45,8 @@ def ask_teacher(job: Job) -> None:
         if count_rows(folder.unsolved):
             deadline = Deadline.after(TEACHER_SHARE * job.training_deadline.seconds_left)
             teacher = replace(teacher, budget=replace(teacher.budget, deadline=deadline))
-            job.steps.run("ask the teacher", partial(_ask, teacher, folder), job.add_slack())
+            columns = narrow_to_own_rows(job.config.columns)
+            job.steps.run("ask the teacher", partial(_ask, teacher, folder, columns), job.add_slack())
 
     if count_rows(folder.teacher_answers):
         job.change_settings({"raft.teacher_answers": str(folder.teacher_answers)})
@@ -64,8 +65,8 @@ async def _write_unsolved(run: RaftRun, seconds: float, file: Path) -> None:
     write_prompts(file, [task for task, answers in tried if not any(is_solved(answer, task) for answer in answers)])
 
 
-def _ask(request: TeacherRequest, folder: ImproveFolder) -> None:
-    tasks = choose_tasks(read_prompts(folder.unsolved, "allow"), (), Counter())
+def _ask(request: TeacherRequest, folder: ImproveFolder, columns: dict[str, str]) -> None:
+    tasks = choose_tasks(read_prompts(folder.unsolved, "allow", columns=columns), (), Counter())
     service = find_teacher(request.backend, request.model, request.url)
     with closing(Judge()) as judge:
         judge.check(tasks)

@@ -6,7 +6,7 @@ from haloforge.judge.api import import_on_use
 
 if TYPE_CHECKING:
     from haloforge.judge.importers.answer_files import RowAnswer, UnusableRow, make_answer, read_answers
-    from haloforge.judge.importers.columns import map_columns
+    from haloforge.judge.importers.columns import map_columns, narrow_to_own_rows
     from haloforge.judge.importers.conversations import read_sft_rows
     from haloforge.judge.importers.conversations.rows import parse_sft_row
     from haloforge.judge.importers.field_use import FieldReport

@@ -40,6 +40,8 @@ _RIVALS = {
     "code": ("completion",),
 }
 """The fields that would otherwise be read in place of a mapped one, or contradict it."""
+_SHOWN_METADATA = ("system", "system_prompt", "context", "choices", "options")
+"""The fields that a prompt shows although they stay in the metadata."""
 
 
 def check_columns(columns: Columns) -> None:
@@ -65,6 +67,14 @@ def refuse_missing_columns(columns: Columns, present: Collection[str], path: str
                 f"columns has {field}={column}, but no row of {path} has {quote_text(column)}; "
                 f"they have {', '.join(map(quote_text, present))}"
             )
+
+
+def narrow_to_own_rows(columns: Columns) -> dict[str, str]:
+    """Return the mapping for rows that were imported with `columns` and written again.
+
+    Their fields have haloforge's names. But they keep what was left unread, which the model must still not see.
+    """
+    return {field: "" for field in _SHOWN_METADATA if columns.get(field) == ""}
 
 
 def map_columns(row: Row, columns: Columns, record: FieldRecord | None = None) -> Row:

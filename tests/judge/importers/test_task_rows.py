@@ -5,6 +5,7 @@ from typer.testing import CliRunner
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Turn
+from haloforge.judge.importers.columns import narrow_to_own_rows
 from haloforge.judge.importers.field_use import FieldReport
 from haloforge.judge.importers.spreadsheets import import_spreadsheet
 from haloforge.judge.kinds import list_kinds
@@ -205,3 +206,11 @@ def test_a_new_kind_gets_its_fields_without_a_guess(tmp_path, monkeypatch):
     assert format_prompt_row(task) == row | {"id": task.id}
     assert task.id != parse_task(row | {"matches": ["3"]}).id
     assert describe(tmp_path, row) == ["prompt, tests_kind, matches"]
+
+
+def test_what_a_mapping_hides_stays_hidden_in_a_row_that_is_written_again():
+    columns = {"prompt": "input", "context": "", "id": ""}
+    task = parse_task({"input": "Who?", "context": "It was Ada.", "answer": "Ada"}, columns=columns)
+
+    again = parse_task(format_prompt_row(task), columns=narrow_to_own_rows(columns))
+    assert (again, again.text) == (task, "Who?")

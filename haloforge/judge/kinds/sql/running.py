@@ -12,9 +12,7 @@ from haloforge.judge.kinds.sql import databases, inside
 from haloforge.judge.kinds.sql.comparing import Rows, Rule
 from haloforge.judge.sandbox import WALL_LIMIT, Limits, Sandbox
 from haloforge.judge.verifiers.base import classify_ending
-from haloforge.judge.verifiers.limits import (
-    retry_if_idle,
-)
+from haloforge.judge.verifiers.limits import retry_if_idle
 
 Job = tuple[Path, str, int | None]
 """A database, a query, and the expected number of rows."""

@@ -25,9 +25,7 @@ from haloforge.judge.kinds.sql.running import Job, QueryResult, RawRun, call_que
 from haloforge.judge.sandbox import MIB, WALL_LIMIT, Limits, Sandbox
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import IdleSandboxes, format_reasons, make_printable
-from haloforge.judge.verifiers.limits import (
-    compute_wall_limit_s,
-)
+from haloforge.judge.verifiers.limits import compute_wall_limit_s
 from haloforge.judge.verifiers.references import ReferenceVerifier
 
 REMEMBERED_TASKS = 4096

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from contextlib import chdir, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -23,7 +23,7 @@ from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.run_store import read_held_out
 from haloforge.jobs.preparation.tasks import read_tasks_for
 from haloforge.jobs.preparation.tools import offer_tools
-from haloforge.judge.api.tasks import finish_prompt, get_kind, name_function
+from haloforge.judge.api.tasks import finish_prompt, get_kind
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_json_object
 from haloforge.model.project_form import apply_form, decide_form
@@ -156,7 +156,9 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int, base: str | Non
 
     def add_tasks(set_name: str, members: Mapping[str, Task], list_rows: _ListRows) -> ExportSource:
         with chdir(source.working_folder):
-            tasks = offer_tools(config, _take_first(members, max_tasks))
+            # Tasks that had to be imported again are not worded yet.
+            worded = _word_prompts(config, list(members.values())[:max_tasks], run.statistics["run"]["hidden_fields"])
+            tasks = offer_tools(config, {task.id: task for task in worded})
         with_tasks = replace(source, tasks=tasks, groups=split["groups"].get(set_name, {}))
         return with_tasks if changes else _add_scores(with_tasks, run.best, list_rows)
 
@@ -196,14 +198,12 @@ def _read_named_tasks(
 ) -> tuple[dict[str, Task], dict[str, str]]:
     """Return the first tasks of a source, worded as the model was trained, and their groups."""
     tasks = read_tasks_for(config, name, limit=max_tasks or 1)
+    return take_with_groups(_word_prompts(config, tasks.values(), read_prompt_format(start).hidden), max_tasks)
+
+
+def _word_prompts(config: RaftConfig, tasks: Iterable[Task], hidden: Collection[str]) -> list[Task]:
     languages = list_verifier_languages(config)
-    hidden = read_prompt_format(start).hidden
-    finished = (finish_prompt(task, languages, config.generation.system_prompt, hidden) for task in tasks.values())
-    return take_with_groups(finished, max_tasks)
-
-
-def _take_first(tasks: Mapping[str, Task], max_tasks: int) -> dict[str, Task]:
-    return {id_: name_function(task) for id_, task in list(tasks.items())[:max_tasks]}
+    return [finish_prompt(task, languages, config.generation.system_prompt, hidden) for task in tasks]
 
 
 def choose_output_folder(typed: str | None, name: str, form: str) -> Path:

@@ -49,7 +49,8 @@ def test_a_project_travels_once_to_the_hosts_that_have_its_environment():
         first, again = (head.run(PYTHON, "-c", VERIFY, cwd=HOME, env=address) for _ in range(2))
         for said in (first, again):
             assert json.loads(said.partition("RESULT")[2].partition("\n")[0]) == [["passed"], [second.ip]]
-            assert f"{third.ip} (box3) gets no task of this project: it has not got {HOME}/calc/.venv" in said
+            assert f"{third.ip} (box3) gets no task that needs the files of " in said
+            assert f": it has not got {HOME}/calc/.venv" in said
         assert [said.count("sending the project calc") for said in (first, again)] == [1, 0]
         stored = [len(list(host.path(HALOFORGE_HOME).glob("cache/projects/*.zip"))) for host in (second, third)]
         assert stored == [1, 0]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import Counter
 from contextlib import closing
 from dataclasses import replace
@@ -12,7 +13,6 @@ from pathlib import Path
 from haloforge.config.deadline import Deadline
 from haloforge.core.paths import format_path
 from haloforge.data.generating.teacher import Teacher, choose_tasks, find_teacher
-from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.verified import group_by_prompt, is_solved
 from haloforge.improve.folder import ImproveFolder, count_rows
 from haloforge.improve.job import Job
@@ -23,7 +23,7 @@ from haloforge.judge.api.importers import narrow_to_own_rows, read_prompts, writ
 from haloforge.judge.api.verdicts import Judge
 from haloforge.progress.terminal import show
 from haloforge.run.folders.run import FORECAST_FILES
-from haloforge.run.loop.forecast import forecast
+from haloforge.run.loop.forecast import make_requests_until
 from haloforge.run.loop.run import RaftRun
 
 SEARCH_SHARE = 1 / 8
@@ -59,9 +59,16 @@ def _search(folder: ImproveFolder, seconds: float) -> None:
 
 
 async def _write_unsolved(run: RaftRun, seconds: float, file: Path) -> None:
-    await forecast(run, seconds)
-    verified = RolloutRows(*(run.folder.rows(1, name) for name in FORECAST_FILES)).select()
-    tried = [(run.tasks[id_], answers) for id_, answers in group_by_prompt(verified).items()]
+    """Try as many tasks as the time allows, starting with those that have no reference answer."""
+    with_reference = run.references.texts if run.references else {}
+    ids = sorted(run.training_tasks.shuffle(1, run.tasks), key=lambda id_: id_ in with_reference)
+
+    await run.weights.check_start(run.merged)
+    requests = make_requests_until(time.monotonic() + seconds, run.training_tasks, ids)
+    files = [run.folder.rows(1, name) for name in FORECAST_FILES]
+    rollout = await run.sample_and_verify(requests, files, run.monitor.make_stage("forecast", 1))
+
+    tried = [(run.tasks[id_], answers) for id_, answers in group_by_prompt(rollout.verified).items()]
     write_prompts(file, [task for task, answers in tried if not any(is_solved(answer, task) for answer in answers)])
 
 
@@ -69,7 +76,6 @@ def _ask(request: TeacherRequest, folder: ImproveFolder, columns: dict[str, str]
     tasks = choose_tasks(read_prompts(folder.unsolved, "allow", columns=columns), (), Counter())
     service = find_teacher(request.backend, request.model, request.url)
     with closing(Judge()) as judge:
-        judge.check(tasks)
         teacher = Teacher(service, judge, folder.teacher_answers, request.budget)
         asyncio.run(teacher.answer(tasks, service.at_once))
     show(f"{teacher.kept} new answers: {format_path(folder.teacher_answers)}", f"used: {request.budget}")

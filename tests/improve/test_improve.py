@@ -117,7 +117,7 @@ def test_a_teacher_is_asked_about_the_training_tasks_that_are_never_solved(fake,
     fake.training_share = 0
     with serve_chat(monkeypatch) as service:
         service.replies = ["```python\ndef f():\n    return 1\n```"] * 40
-        fake.improve(teacher=TeacherRequest("m", "openai", service.url))
+        fake.improve(teacher=TeacherRequest("m", "openai", service.url), **{"raft.prompts_per_cycle": 8})
 
     asked = {one["messages"][-1]["content"].partition("\n")[0] for one in service.asked}
     assert asked == {task.text.partition("\n")[0] for task in read_parts(fake.folder)[0]}

@@ -92,7 +92,8 @@ async def forecast(run: RaftRun, seconds: float) -> Forecast:
 
     stage = run.monitor.make_stage("forecast", 1)
     start_time = time.monotonic()
-    requests = _make_requests_until(start_time + seconds, run.training_tasks)
+    tasks = run.training_tasks
+    requests = make_requests_until(start_time + seconds, tasks, tasks.shuffle(1, tasks.choose(1)))
     files = [run.folder.rows(1, name) for name in FORECAST_FILES]
     rollout = await run.sample_and_verify(requests, files, stage)
     verified = rollout.verified
@@ -101,15 +102,15 @@ async def forecast(run: RaftRun, seconds: float) -> Forecast:
     per_token_s = await _measure_training_speed(run.trainer, run.weights, verified)
     held_out_samples = sum(map(len, run.held_out.values())) * len(run.evaluator.list_temperatures(1))
 
-    result = _summarise(verified, run.training_tasks, held_out_samples, per_sample_s, per_token_s)
+    result = _summarise(verified, tasks, held_out_samples, per_sample_s, per_token_s)
     result = replace(result, has_references=bool(run.references))
     run.folder.write_json(FORECAST_FILE, asdict(result))
     return result
 
 
-def _make_requests_until(deadline: float, tasks: TrainingTasks) -> Iterator[SampleRequest]:
-    """Yield cycle 1's requests in the order of its updates. No new prompt is started after the deadline."""
-    for id_ in tasks.shuffle(1, tasks.choose(1)):
+def make_requests_until(deadline: float, tasks: TrainingTasks, ids: Sequence[str]) -> Iterator[SampleRequest]:
+    """Yield cycle 1's requests for these tasks, in their order. No new prompt is started after the deadline."""
+    for id_ in ids:
         if time.monotonic() >= deadline:
             return
         yield from tasks.make_requests(1, {id_: tasks.config.raft.samples_per_prompt})

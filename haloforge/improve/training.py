@@ -46,6 +46,9 @@ def train(job: Job) -> None:
     """Run the RAFT job. Its failure ends the command only if nothing has been trained."""
     folder = job.folder
     deadline = job.training_deadline
+    if (choice := folder.read_choice()) and not choice.model:  # its last cycle was measured, and more will follow
+        discard_result(job, Measurement.TRAINED)
+
     work = partial(_run_job, folder, deadline, job.duration_s)
     try:
         job.steps.run(TRAIN_STEP, work, job.add_slack(deadline), folder.run)  # a cycle may take longer than expected
@@ -54,9 +57,13 @@ def train(job: Job) -> None:
             raise
         log.warning("%s; going on with the best model so far", e)
     else:
-        if not (RunFolder.read(folder.run).read_updates([1]) or _find_fine_tuned(job)):
+        if not (_has_trained(RunFolder.read(folder.run)) or _find_fine_tuned(job)):
             job.steps.forget(TRAIN_STEP)
             raise RunStopped("the time ended before anything was trained. Repeat the command with more time")
+
+
+def _has_trained(run: RunFolder) -> bool:
+    return bool(run.list_models() or run.read_updates([1]))
 
 
 def _run_job(folder: ImproveFolder, deadline: Deadline, duration_s: float) -> None:
@@ -72,7 +79,7 @@ async def _prepare(run: RaftRun, folder: ImproveFolder, duration_s: float) -> No
         write_prompts(folder.validation, list(held_out.validation.values())[:MAX_EXPORT_TASKS])
         write_prompts(folder.held_out, list(held_out.test_tasks.values()))
 
-    if not run.folder.read_updates([1]):
+    if not _has_trained(run.folder):
         require_time(2 * run.closing_seconds, duration_s)
         if not run.references:
             await _require_prospects(run, duration_s)

@@ -67,6 +67,17 @@ def test_a_crash_in_training_ends_with_the_best_model_so_far_and_a_moved_folder_
     assert sampled.isdisjoint(request.id for request in fake.requests)
 
 
+@pytest.mark.long
+def test_the_last_cycle_is_measured_again_after_more_training_without_a_gain(fake):
+    fake.learns, fake.crashes_in_cycle = False, 2
+    with pytest.raises(RunStopped, match="That is the last cycle"):
+        fake.improve(**{"raft.max_undos": 0})
+
+    fake.crashes_in_cycle, fake.called = None, []
+    fake.improve(**{"raft.max_undos": 0})
+    assert fake.called == ["run", "after"]
+
+
 def test_each_export_that_fails_gives_way_to_a_simpler_one_and_only_the_export_is_retried(fake):
     fake.fails = {"export", "ordinary-after"}
     ending = "ordinary-after' failed: out of memory.\nThe step 'export' failed: out of memory.\nThe best model is in"

@@ -18,9 +18,7 @@ from haloforge.jobs.preparation.prompt_language import RenderedPrompt
 from haloforge.jobs.preparation.references import ReferenceAnswers
 from haloforge.jobs.preparation.run_store import RunInputs, store_inputs
 from haloforge.jobs.preparation.split import separate_validation
-from haloforge.jobs.preparation.tasks import (
-    digest_schemas,
-)
+from haloforge.jobs.preparation.tasks import digest_schemas
 from haloforge.judge.api.importers import FieldReport
 from haloforge.judge.api.provenance import Changes, Provenance
 from haloforge.judge.api.tasks import SftRow, format_placeless_row

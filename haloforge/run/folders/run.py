@@ -211,8 +211,7 @@ class RunFolder(OutputFolder):
 
     def evaluation_rows(self, checkpoint: Checkpoint) -> list[RowFile]:
         """The files of a checkpoint's held-out samples and verdicts."""
-        suffix = f"_at_{checkpoint.update}" if checkpoint.update else ""
-        return [self.rows(checkpoint.cycle, name + suffix) for name in EVALUATION_FILES]
+        return self.checkpoint_rows(EVALUATION_FILES, checkpoint)
 
     def validation_rows(self, checkpoint: Checkpoint) -> list[RowFile]:
         return self.checkpoint_rows(VALIDATION_FILES, checkpoint)

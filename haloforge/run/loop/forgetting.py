@@ -17,6 +17,7 @@ from haloforge.core.records import PASSED, Task, TrainingExample, VerifiedSample
 from haloforge.data.history import TaskHistory
 from haloforge.evaluation.abstention import read_floor, settle_abstentions
 from haloforge.evaluation.rows import RolloutRows
+from haloforge.evaluation.verified import collect_outcomes
 from haloforge.run.folders.run import (
     EVALUATION_FILES,
     GENERAL_FILES,
@@ -29,7 +30,6 @@ from haloforge.run.folders.run import (
 from haloforge.run.folders.statistics import Checkpoint, GeneralSkill, find_checkpoint_entry
 from haloforge.run.loop.answering import Answering, StageName
 from haloforge.run.loop.held_out import TIME_SHARE, HeldOut
-from haloforge.run.metrics import collect_outcomes
 from haloforge.stats.comparison import Comparison, compare_outcomes
 from haloforge.trainer.scaling import is_scalable, scale_adapter
 

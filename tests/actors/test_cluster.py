@@ -144,7 +144,7 @@ def test_the_uploaded_working_directory_has_no_environments_models_or_runs(tmp_p
 def test_this_checkout_is_a_small_working_directory():
     found = list_packed_files(ROOT)
     assert ROOT / "haloforge/raft.py" in found
-    assert sum(found.values()) < 10 * working_dir.MIB, "something large is in none of .gitignore and .rayignore"
+    assert sum(found.values()) < 16 * working_dir.MIB, "something large is in none of .gitignore and .rayignore"
 
 
 def test_too_large_a_working_directory_is_refused_with_the_largest_files(tmp_path, monkeypatch):

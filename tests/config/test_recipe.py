@@ -30,6 +30,7 @@ def test_a_run_of_the_last_release_keeps_its_defaults(tmp_path, file):
     stored["evaluation"] |= {"holdout": 0.05, "samples": 4}
     del stored["raft"]["adaptive"]
     RunFolder(tmp_path).write_config(stored)
+    (tmp_path / "raft_statistics.json").write_text('{"schema": 1, "run": {}, "cycles": [], "best_cycle": null}')
     resumed = resolve_config(file, {"output_dir": str(tmp_path)}).config.model_dump(mode="json")
     assert resumed["raft"].pop("adaptive") is False
     assert all(resumed[block] == stored[block] for block in ("training", "lora", "raft", "evaluation"))

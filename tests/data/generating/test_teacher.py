@@ -23,6 +23,10 @@ TASKS = {
 }
 
 
+def asked(id):
+    return f"{TASKS[id]['prompt']}\n\nWrite the answer in Python."
+
+
 def program(result):
     return f"```python\ndef f(n):\n    return {result}\n```"
 
@@ -51,8 +55,8 @@ def test_what_passes_is_a_row_to_fine_tune_on_and_a_failure_gets_one_more_try(se
     assert "n / 0" in questions(service)[3]
     assert "ZeroDivisionError" in questions(service)[3]
     assert [(row.prompt, row.completion) for row in read_sft_rows(tmp_path / "tasks.answers.jsonl")] == [
-        (TASKS["double"]["prompt"], program("2 * n")),
-        (TASKS["square"]["prompt"], program("n * n")),
+        (asked("double"), program("2 * n")),
+        (asked("square"), program("n * n")),
     ]
     assert "0 new rows" in answer(service, tasks).output
     assert len(service.asked) == 5
@@ -153,7 +157,7 @@ def test_replies_that_are_under_way_when_the_service_fails_are_kept(service, tmp
 
     service.answer = fail_one
     assert answer(service, write(tmp_path / "tasks.jsonl", *TASKS), "--at-once=2").exit_code == 3
-    assert [row.prompt for row in read_sft_rows(tmp_path / "tasks.answers.jsonl")] == [TASKS["square"]["prompt"]]
+    assert [row.prompt for row in read_sft_rows(tmp_path / "tasks.answers.jsonl")] == [asked("square")]
 
 
 def test_a_thought_is_kept_beside_its_row_and_one_without_an_answer_costs_one_task(service, tmp_path):
@@ -172,7 +176,7 @@ def test_held_out_tasks_are_never_asked_about(service, tmp_path):
     assert "not asked: 1 × it is held out" in answer(service, tasks).output
     assert answer(service, held_out).exit_code == 2
     assert answer(service, write(tmp_path / "marked.jsonl", "negate", evaluation_only=True)).exit_code == 2
-    assert questions(service) == [TASKS["double"]["prompt"]]
+    assert questions(service) == [asked("double")]
 
 
 def test_another_file_is_not_written_over(service, tmp_path):

@@ -1,6 +1,6 @@
 """`haloforge sft train` for real, in a Ray of its own: killed in the middle and taken up again, and what it refuses.
 
-`make test` has the command without Ray (tests/jobs/test_sft.py) and the training (tests/trainer/test_learner.py).
+`make test` has the command without Ray (tests/jobs/test_sft.py) and the training (tests/trainer/).
 """
 
 from __future__ import annotations

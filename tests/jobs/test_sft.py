@@ -1,7 +1,7 @@
 """The SFT command without Ray: its folder, what a resume does, when a training ends, and what bad input gets.
 
 FakeTrainer stands where the actor is (haloforge.actors.sft.train_in_actor): it hands out rows and checkpoints as the
-actor does, and can break off in the middle. Real training is in tests/trainer/test_learner.py, the whole
+actor does, and can break off in the middle. Real training is in tests/trainer/, the whole
 command in tests/end_to_end/test_sft.py.
 """
 

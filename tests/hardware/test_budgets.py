@@ -292,7 +292,7 @@ def test_a_method_that_cannot_fit_is_refused_with_one_that_does(models):
     assert sizing(models, "A,80", method="lora").fits()
     with pytest.raises(NotEnoughMemory, match=r"does not fit A.*It fits with method: lora"):
         sizing(models, "A,80", method="full").plan()
-    sft = SftConfig.model_validate({"method": "full", "training": {"bf16": True}})
+    sft = SftConfig.model_validate({"method": "full", "hardware": {"bf16": True}})
     with pytest.raises(
         NotEnoughMemory, match=r"method full needs 1\d\d\.\d GiB .* fits with method lora or qlora or dora"
     ):

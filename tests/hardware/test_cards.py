@@ -156,7 +156,7 @@ def test_a_model_larger_than_a_card_is_offered_shards_and_qlora_and_fits_with_th
         size_run("deepseek-coder", "33b", cards, **spread)
     assert size_run("deepseek-coder", "33b", cards, **spread, **{"training.shard": True}).name == "split"
     with find_known_model("deepseek-coder", "33b").folder() as folder:
-        sft = SftConfig.model_validate({"training": {"bf16": True}})
+        sft = SftConfig.model_validate({"hardware": {"bf16": True}})
         with pytest.raises(NotEnoughMemory, match=offer):
             require_trainer_memory(sft, folder, parse_gpu(cards[0]), None, 2048)
         sharded = sft.with_values({"training.ranks": 2, "training.shard": True})

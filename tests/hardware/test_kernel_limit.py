@@ -45,7 +45,7 @@ def test_a_model_that_no_limit_fits_is_not_told_one(tmp_path):
 
 def test_an_sft_is_told_the_limit_too(tmp_path):
     def require_memory(machine):
-        config = SftConfig.model_validate({"training": {"bf16": True}})
+        config = SftConfig.model_validate({"hardware": {"bf16": True}})
         with find_known_model("qwen2.5-coder", "14b").folder() as folder:
             require_trainer_memory(config, folder, machine.gpus[0], machine.total_ram, 2048)
 

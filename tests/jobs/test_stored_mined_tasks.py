@@ -20,4 +20,4 @@ def test_a_mined_task_is_the_stored_one_whatever_its_prompt_shows(tmp_path):
     stored = InitialTasks(RunFolder(tmp_path))
     assert stored.are_versions_of({task.id: task}, {})
     assert not stored.have_prompts_of([task])
-    assert not stored.are_versions_of({task.id: replace(task, place=None)}, {})
+    assert not stored.are_versions_of({task.id: replace(task, place=None, tests_kind="")}, {})

@@ -46,13 +46,17 @@ METHODS = {
 }
 """The public methods of these names. Fields are public wherever a class declares them."""
 OF_EXAMPLES = {
+    "haloforge.core.errors": ("BadInput",),
+    "haloforge.core.records": ("Form",),
     "haloforge.demo.build": ("Recipe", "task_sets"),
     "haloforge.demo.builtin": ("ensure_practice",),
     "haloforge.demo.languages": ("C", "PYTHON_FORGING"),
     "haloforge.judge": ("sandbox",),
     "haloforge.judge.judge": ("Judge",),
+    "haloforge.judge.kinds.record": ("Kind",),
     "haloforge.judge.languages.record": ("KnownLanguage", "KnownTool"),
     "haloforge.judge.languages.gnu.frameworks.record": ("Framework",),
+    "haloforge.judge.tasks.strict": ("take_list",),
     "haloforge.judge.verifiers.builds": ("Build", "Language"),
     "haloforge.run.folders.run": ("RunFolder",),
     "haloforge.trainer.sft": ("run_sft",),

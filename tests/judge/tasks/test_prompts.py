@@ -138,7 +138,7 @@ def test_identical_prompts_are_merged_with_a_warning(read, caplog):
         ),
         ([{"prompt": "a", "tests_kind": "stdio"}], "line 1: tests_kind is 'stdio', but the row has no tests"),
         ([{"prompt": "a", "tests": "x", "tests_kind": "stdio"}], "line 1: tests is 'x'; expected a list of cases"),
-        ([{"prompt": "a", "tests_kind": "oracle"}], "line 1: tests_kind is 'oracle'; choose one of stdio"),
+        ([{"prompt": "a", "tests_kind": "oracle"}], "line 1: tests_kind is 'oracle'; choose one of answers"),
         (
             [{"prompt": "a", "hidden_tests": ["assert f()"]}],
             "line 1: the row has 'hidden_tests', which haloforge does not read, but no tests",

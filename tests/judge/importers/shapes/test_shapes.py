@@ -278,7 +278,7 @@ def test_exercism_folders(tmp_path):
     assert prompt.text.startswith("# Leap")
     assert "pub fn is_leap" in prompt.text
     (exercise / ".meta/config.json").write_text(json.dumps({"files": {"solution": ["a.cob"], "test": []}}))
-    with pytest.raises(BadInput, match=r"asks for a\.cob; only exercises in Go, Rust and Python"):
+    with pytest.raises(BadInput, match=r"asks for a\.cob; haloforge runs the tests of the tracks"):
         read_prompts(tmp_path)
     (exercise / ".meta/config.json").write_text("{}")
     with pytest.raises(BadInput, match="not an exercise folder"):

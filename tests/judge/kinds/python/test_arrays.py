@@ -94,7 +94,7 @@ BAD = [
 def test_what_is_no_array_is_refused():
     """In a process of its own: `wire` looks for numpy when it is imported."""
     program = (
-        "import numpy, sys\nfrom haloforge.judge.languages.python import wire\nreader = wire.Reader(None)\n"
+        "import numpy, sys\nfrom haloforge.judge.kinds.python import wire\nreader = wire.Reader(None)\n"
         "assert reader.read({'N': ['f8', [2], [1, 2]]}).tolist() == [1, 2]\n"
         "for bad in __import__('json').load(sys.stdin):\n    try:\n        reader.read({'N': bad})\n"
         "    except wire.InvalidMessage:\n        continue\n    raise SystemExit(f'{bad} was read')\n"

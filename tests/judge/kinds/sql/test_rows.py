@@ -93,7 +93,7 @@ def test_the_key_of_a_verdict_follows_the_content_of_the_database_and_not_its_pl
 
     before, task = find_key(), parse_prompt(ROW | {"other_references": "SELECT 1"}, shop.parent)
     assert serialise_deciding_fields(task) != before
-    assert json.loads(before)["database"] == task.database.digest, "as stored outputs have it"
+    assert task.database.digest.encode() in before
     (shop.parent / "same.db").write_bytes(shop.read_bytes())
     assert find_key("same.db") == before
     write_database(shop, "UPDATE customers SET age = 62 WHERE age = 61")

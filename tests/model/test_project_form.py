@@ -135,9 +135,9 @@ def test_a_folder_resumes_in_its_form(tmp_path, kind):
     assert config.generation.project_form == "infill"
 
 
-def test_results_differ_in_form_unless_both_have_the_same_or_the_earlier_one():
+def test_results_differ_in_form_unless_both_have_the_same():
     def compare(*records):
         return list_differing_settings(*({"functions": 3, "settings": {"dtype": "float32", **one}} for one in records))
 
-    assert compare({}, {"project_form": "infill"}) == ["form"]
-    assert compare({}, {"project_form": "quoted"}) == []
+    assert compare({"project_form": "quoted"}, {"project_form": "infill"}) == ["form"]
+    assert compare({"project_form": "quoted"}, {"project_form": "quoted"}) == []

@@ -23,6 +23,7 @@ def test_a_bad_setting_of_raft_is_refused_before_anything_is_measured(tmp_path, 
     assert (result.exit_code, "raft.samples_per_prompt" in result.output) == (2, True)
 
 
+@pytest.mark.long
 def test_each_job_gets_the_users_settings_and_a_second_call_runs_them_again(tmp_path, monkeypatch):
     """The jobs are real up to where they would load a model."""
     measured, runs = [], []

@@ -90,6 +90,7 @@ def test_a_result_has_its_costs_and_the_same_command_asks_only_for_what_is_missi
     assert len(list_asked(service)) == 9
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     "failure",
     [500, make_completion(None, None, 0), make_completion("def", "error"), make_completion("def", "length", 9)],
@@ -140,7 +141,7 @@ def test_a_chat_gets_room_unless_a_limit_is_set(service, tasks):
     assert "3 answers were cut off while the model was thinking" in printed
 
 
-@pytest.mark.few(4)
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("reply", "cause"),
     [
@@ -206,6 +207,7 @@ def test_several_models_end_in_a_ranking_although_one_fails(service, tasks):
         assert "b--weak cannot be told apart from a--weak" in text
 
 
+@pytest.mark.long
 def test_gaps_go_by_chat_unless_the_result_began_otherwise_and_the_warning_mends_that(service, gaps):
     filled = []
     service.answer = lambda _: "pass"

@@ -213,6 +213,7 @@ def test_python_takes_a_function_whose_hints_name_a_class(service):
     assert service.asked[-1]["messages"][-1]["content"] == "30"
 
 
+@pytest.mark.long
 def test_python_takes_functions_and_classes(service):
     step = 4
 

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.chat_service import serve_chat
 from tests.support.markdown import BLOCK
 from tests.support.paths import ROOT
@@ -39,6 +41,7 @@ def answer(request):
     return f'```cpp\n{HEADER}```\n\n```cpp\n#include "step.h"\nint step(int n) {{ return n + {offset}; }}\n```'
 
 
+@pytest.mark.long
 def test_the_commands_check_the_exercises_and_rank_two_models(tmp_path, monkeypatch):
     exercises = tmp_path / "polyglot-benchmark/cpp/exercises/practice"
     write_exercise(exercises / "add-one", 1)

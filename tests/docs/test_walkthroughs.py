@@ -62,6 +62,7 @@ def row(name: str, said: str) -> dict[str, object]:
     return next(r for line in said.splitlines() if line.startswith("{") and (r := json.loads(line))["id"] == name)
 
 
+@pytest.mark.long
 def test_a_language_is_added_as_the_page_says(tmp_path, home):
     (said,) = follow("Add a language, step by step", tmp_path)
     assert "twice.pl: compiled" in said

@@ -34,6 +34,7 @@ def with_flags(language, cflags, code, unused, tests, *marks):
     return pytest.param(language, cflags, code, unused, tests, marks=[needs(language), *marks])
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("language", "cflags", "code", "unused", "tests"),
     [

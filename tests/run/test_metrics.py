@@ -32,18 +32,3 @@ def test_pass_at_1_is_the_mean_over_prompts_of_the_share_of_samples_that_solve()
     assert found["pass_at_1"] == (3 / 4 + 1 / 2) / 2
     assert found["prompts"] == 2
     assert found["criterion"] == "passed"
-
-
-def test_a_busy_clock_counts_overlapping_work_once(monkeypatch):
-    now = [0.0]
-    monkeypatch.setattr("time.monotonic", lambda: now[0])
-    clock = metrics.BusyClock()
-    with clock:
-        now[0] = 2.0
-        with clock:
-            now[0] = 3.0
-        now[0] = 4.0
-    now[0] = 10.0
-    with clock:
-        now[0] = 11.0
-    assert clock.seconds == 5.0

@@ -102,6 +102,7 @@ def test_an_answer_gets_its_status(shop, verifier, body, status):
     assert result.status == status, result
 
 
+@pytest.mark.long
 def test_wrong_versions_are_tried_on_the_file_with_most_tests_and_not_on_the_quickest(tmp_path):
     slow = SHOP["test/cart.js"] + "for (const end = Date.now() + 600; Date.now() < end; );\n"
     weak = 'require("node:test")("runs", () => void require("../cart").total(1, 1));\n'

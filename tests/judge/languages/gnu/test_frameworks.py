@@ -20,6 +20,7 @@ GOOGLETEST_SOURCES = Path("/usr/src/googletest")
 _QUICK = {("doctest", False), ("gtest", True)}
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(
     ("framework", "has_main"),
     [
@@ -123,6 +124,7 @@ def test_a_framework_that_cannot_be_used_is_named_before_the_run(auto, row, word
     assert auto.verify(RIGHT, task).status == "unknown"
 
 
+@pytest.mark.long
 def test_the_rows_warnings_count_for_the_answer(auto):
     task = replace(make_task("doctest"), cflags="-Wall -Werror")
     assert auto.verify(RIGHT.replace("return", "int unused; return"), task).status == "compile_error"

@@ -124,8 +124,8 @@ def split(
 ) -> None:
     """Split a file into training and held-out rows. Rows on one problem or function stay together."""
     from haloforge.data.files import SPLIT_COMMAND, write_selections
-    from haloforge.data.splitting import LEFT_OUT, SURPLUS, is_mined, split_mined_rows, split_rows
-    from haloforge.judge.api.importers import find_base_folder, find_source, locate_outputs, read_joined_rows
+    from haloforge.data.splitting import LEFT_OUT, SURPLUS, split_mined_rows, split_rows
+    from haloforge.judge.api.importers import find_base_folder, find_source, is_mined, locate_outputs, read_joined_rows
 
     with exit_on_error(debug):
         if held_out + validation > 1:

@@ -28,12 +28,6 @@ MAX_MOVED_FUNCTIONS = 1 / 3
 """At most this share of the training functions is moved."""
 
 
-def is_mined(row: Row) -> bool:
-    """Whether the row is for a function of a project, which is stored beside the row or in its `files`."""
-    has_function = all(row.get(name) for name in ("files", "entry_point", "reference", "source"))
-    return row.get("tests_kind") == "project" or (row.get("tests_kind") == "files" and has_function)
-
-
 def split_rows(rows: Sequence[Row], folder: Path, shares: Sequence[float], seed: int) -> list[int]:
     """Return the part of each row, for tasks and SFT rows. `shares` begins with that of the training part."""
     tasks = [parse_for_grouping(row, folder) for row in rows]

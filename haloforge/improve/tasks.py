@@ -23,7 +23,6 @@ from haloforge.data.mining import Options, mine_project
 from haloforge.data.mining.kinds import KIND_NAMES
 from haloforge.data.questions import ShownDatabase, read_questions
 from haloforge.data.sets import offer_sets
-from haloforge.data.splitting import is_mined
 from haloforge.improve import defaults
 from haloforge.improve.folder import ImproveFolder, count_rows
 from haloforge.improve.job import Job
@@ -35,6 +34,7 @@ from haloforge.judge.api.importers import (
     fetch_if_on_hub,
     find_base_folder,
     has_only_data,
+    is_mined,
     list_source_files,
     parse_for_grouping,
     read_all_rows,

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
         extract_question,
         extract_questions,
         import_task_or_answers,
+        is_mined,
         parse_for_grouping,
     )
     from haloforge.judge.importers.replies import has_fences

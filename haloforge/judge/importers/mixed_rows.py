@@ -70,3 +70,9 @@ def parse_for_grouping(row: Row, folder: Path) -> Task:
         if task.has_checks or add_solution(task).reference or not answers:
             return task
     return Task("", extract_question(row, folder), reference=answers[0].completion if answers else None)
+
+
+def is_mined(row: Row) -> bool:
+    """Whether the row is for a function of a project, which is stored beside the row or in its `files`."""
+    has_function = all(row.get(name) for name in ("files", "entry_point", "reference", "source"))
+    return row.get("tests_kind") == "project" or (row.get("tests_kind") == "files" and has_function)

@@ -1,0 +1,84 @@
+"""The setting `languages`: a user's own languages, and how the relative paths in them are found.
+
+Paths become absolute when the setting is read, so a stored run and another node mean the same files. What the commands
+may contain is checked in judge/verifiers/builds/own_languages.py.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+_NEVER_MOUNTED = ("/dev/", "/proc/")
+
+
+def locate_languages(folder: Path, languages: Any) -> Any:
+    """Return the setting with its paths made absolute from `folder`. What is malformed is left for validation."""
+    if not isinstance(languages, Mapping):
+        return languages
+    return {name: _locate_language(folder, language) for name, language in languages.items()}
+
+
+def _locate_language(folder: Path, language: Any) -> Any:
+    try:
+        commands = {key: shlex.split(language[key]) for key in ("build", "run") if language.get(key)}
+        mounts = language.get("mounts", [])
+        mounts = [_make_absolute(folder, path) for path in ([mounts] if isinstance(mounts, str) else mounts)]
+        file = Path(language["file"])
+    except (AttributeError, KeyError, TypeError, ValueError):
+        return language
+
+    located = dict(language)
+    for key, words in commands.items():
+        new_words = list(words)
+        for index, word in enumerate(words):
+            path = _make_absolute(folder, word)
+            if _is_in_sandbox(word, file, commands.get("build", ())):
+                continue
+
+            is_mounted = any(Path(path).is_relative_to(mount) for mount in mounts)
+            if index == 0:
+                new_words[index] = path if "/" in word else word
+            elif is_mounted and os.path.exists(path) and (path in mounts or _looks_like_path(word)):
+                new_words[index] = path
+            elif _looks_like_path(word) and os.path.isfile(path) and not path.startswith(_NEVER_MOUNTED):
+                new_words[index] = path
+                mounts.append(path)
+        if new_words != words:
+            located[key] = shlex.join(new_words)
+    return located | {"mounts": mounts}
+
+
+def _make_absolute(folder: Path, path: str) -> str:
+    return os.path.abspath(folder / os.path.expanduser(path))
+
+
+def _looks_like_path(word: str) -> bool:
+    """Whether an argument may name a file. The `run` of `mylang run {file}` does not, even if there is such a file."""
+    return "/" in word or "." in word.strip(".")
+
+
+def _is_in_sandbox(word: str, file: Path, build: Sequence[str]) -> bool:
+    """Whether a word names the answer's file, or one that the build makes.
+
+    A file of that name beside the config is left over from a trial by hand, and must not run in place of the answer.
+    """
+    path = Path(word)
+    if path == file or "{file}" in word:
+        return True
+    if not build or len(path.parts) != 1:
+        return False
+
+    outputs = [Path(output) for option, output in pairwise(build) if option in ("-o", "--output")]
+    if path in outputs:
+        return True
+
+    is_needed_to_build = path in map(Path, build)
+    is_usual_output = path.stem == file.stem or path.name == "a.out"
+    if word.startswith("./") and not path.suffix and word != build[0]:
+        return is_usual_output or is_needed_to_build or any(part.endswith(f"={path}") for part in build)
+    return is_usual_output and not is_needed_to_build

@@ -14,6 +14,7 @@ import typer
 from haloforge.commands.columns import Columns, parse_columns
 from haloforge.commands.options import AsJson, Debug, collect_settings
 from haloforge.commands.repeated_options import StrictCommand
+from haloforge.commands.verifier_config import VerifierConfig, choose_verifier
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
 from haloforge.core.ownership import has_content, is_json_with, require_own_file
@@ -73,7 +74,10 @@ def verify(
     ] = None,
     input: Annotated[str | None, typer.Option(help="file of answers: JSONL, JSON, CSV or parquet")] = None,
     output: Annotated[str | None, typer.Option(help="JSONL file for the verdicts (standard output)")] = None,
-    verifier: Annotated[str, typer.Option(help="name from `haloforge verifiers list`, or file.py:name")] = "auto",
+    verifier: Annotated[
+        str | None, typer.Option(help="name from `haloforge verifiers list`, or file.py:name (auto)")
+    ] = None,
+    config: VerifierConfig = None,
     prompts: Annotated[
         list[str] | None,
         typer.Option("--tasks", "--prompts", help="the answers' tasks: file, folder, pattern or hub id (repeatable)"),
@@ -103,6 +107,7 @@ def verify(
     with exit_on_error(debug, quiet):
         flag_values = {"max_workers": max_workers, "allow_weak": allow_weak or None}
         settings = collect_settings(flag_values, args, "--args", "cpu_s=2")
+        kind, settings = choose_verifier(config, verifier, settings)
 
         checks = TypedChecks(stdin or (), expect or (), tests)
         job = prepare_job(
@@ -110,7 +115,7 @@ def verify(
             input,
             language=language,
             prompts=prompts or (),
-            kind=verifier,
+            kind=kind,
             settings=settings,
             skip_bad=skip_bad,
             cluster=cluster,

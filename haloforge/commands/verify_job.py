@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -32,7 +32,7 @@ from haloforge.judge.api.importers import (
 from haloforge.judge.api.provenance import Provenance, describe_judging, digest_values, serialise_deciding_fields
 from haloforge.judge.api.tasks import BadRows, EarlyNotice, log_progress
 from haloforge.judge.api.verdicts import Judge
-from haloforge.judge.api.verifiers import format_reasons, is_users_own
+from haloforge.judge.api.verifiers import format_reasons, is_users_own, parse_languages, suggest_definition
 
 _PROSE = ("md", "markdown", "txt")
 """Suffixes of files that hold raw model output: prose with code in it."""
@@ -128,7 +128,7 @@ def prepare_job(
             raise BadInput("--prompts works with --input only, because a source file names no task: leave it out")
         if columns:
             raise BadInput("--column works with --input only, because a source file has no columns: leave it out")
-        answers = [_read_source(source, language, checks)]
+        answers = [_read_source(source, language, checks, settings.get("languages"))]
     else:
         if checks:
             raise BadInput(
@@ -205,11 +205,15 @@ def _require_tests(judge: Judge, answers: Sequence[RowAnswer], path: Path, has_p
     )
 
 
-def _read_source(name: str, language: str | None, checks: TypedChecks) -> RowAnswer:
+def _read_source(
+    name: str, language: str | None, checks: TypedChecks, languages: Mapping[str, Any] | None
+) -> RowAnswer:
     """Read one answer from a file or standard input. It is either a program, or model output that contains one."""
-    if language and parse_language(language) is None:
+    own_languages = parse_languages(languages)
+    if language and parse_language(language) is None and language.lower() not in own_languages:
         raise BadInput(
-            f"--language is {language!r}, which haloforge does not know; docs/reference/languages.md lists them"
+            f"--language is {language!r}, which haloforge does not know; docs/reference/languages.md lists them. "
+            + suggest_definition(language.lower())
         )
 
     suffix = ""
@@ -223,10 +227,12 @@ def _read_source(name: str, language: str | None, checks: TypedChecks) -> RowAns
         except OSError as e:
             raise BadInput(f"cannot read {path}: {e.strerror}") from e
         suffix = path.suffix.removeprefix(".").lower()
-        language = language or parse_language("python" if suffix == "ipynb" else suffix)
+        by_suffix = {Path(own.file).suffix.lower(): own.name for own in own_languages.values() if "." in own.file}
+        language = language or parse_language("python" if suffix == "ipynb" else suffix) or by_suffix.get(f".{suffix}")
         if language is None and suffix not in _PROSE:
             raise BadInput(
-                f"{path}: no language is known for files named .{suffix}; add --language, or --input for a JSONL file"
+                f"{path}: no language is known for files named .{suffix}; add --language, or --input for a JSONL file. "
+                + suggest_definition(suffix)
             )
 
     text = open_notebook(decode_text(content, "source", Path(name)))

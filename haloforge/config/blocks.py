@@ -5,9 +5,12 @@ from __future__ import annotations
 import datetime
 import time
 from collections.abc import Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field, field_validator, model_validator
+
+from haloforge.config.languages import locate_languages
 
 
 class Block(BaseModel):
@@ -220,6 +223,19 @@ class ReplayBlock(Block):
         return self.share / (1 - self.share)
 
 
+class LanguageBlock(Block):
+    """A language of your own. Commands are split into words as a shell does, but no shell runs them."""
+
+    file: str
+    """The name under which an answer is saved, such as main.jq."""
+    run: str
+    """The command that runs the program, with a case's input on standard input. {file} is the answer's file."""
+    build: str | None = None
+    """A command that runs once before. If it fails, the answer does not compile."""
+    mounts: list[str] = Field(default_factory=list)
+    """Folders or files outside /usr that the tools need. The sandbox sees them read-only."""
+
+
 class RootBlock(Block):
     """What every schema has at its top."""
 
@@ -236,8 +252,16 @@ class RootBlock(Block):
     placement: PlacementBlock = PlacementBlock()
     cluster: ClusterBlock = ClusterBlock()
     watching: WatchingBlock = WatchingBlock()
+    languages: dict[str, LanguageBlock] = Field(default_factory=dict)
+    """Languages of your own: {jq: {file: main.jq, run: "jq -c -f {file}"}}, each optionally with `build` and `mounts`
+    (docs/reference/languages.md#your-own-language). Relative paths begin at the config file."""
     if TYPE_CHECKING:  # each schema has its own, further down among its keys
         training: OptimizerBlock
+
+    @field_validator("languages", mode="before")
+    @classmethod
+    def _locate_typed_languages(cls, languages: Any) -> Any:
+        return {} if languages is None else locate_languages(Path.cwd(), languages)
 
     @model_validator(mode="after")
     def _ranks_train_adapters(self) -> Self:

@@ -7,6 +7,7 @@ may contain is checked in judge/verifiers/builds/own_languages.py.
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
@@ -37,7 +38,7 @@ def _locate_language(folder: Path, language: Any) -> Any:
         new_words = list(words)
         for index, word in enumerate(words):
             path = _make_absolute(folder, word)
-            if _is_in_sandbox(word, file, commands.get("build", ())):
+            if _is_in_sandbox(word, file, commands.get("build", ()), is_run=(key, index) == ("run", 0)):
                 continue
 
             is_mounted = any(Path(path).is_relative_to(mount) for mount in mounts)
@@ -62,10 +63,13 @@ def _looks_like_path(word: str) -> bool:
     return "/" in word or "." in word.strip(".")
 
 
-def _is_in_sandbox(word: str, file: Path, build: Sequence[str]) -> bool:
+def _is_in_sandbox(word: str, file: Path, build: Sequence[str], is_run: bool) -> bool:
     """Whether a word names the answer's file, or one that the build makes.
 
     A file of that name beside the config is left over from a trial by hand, and must not run in place of the answer.
+
+    Args:
+        is_run: the word begins the command `run`.
     """
     path = Path(word)
     if path == file or "{file}" in word:
@@ -77,8 +81,7 @@ def _is_in_sandbox(word: str, file: Path, build: Sequence[str]) -> bool:
     if path in outputs:
         return True
 
-    is_needed_to_build = path in map(Path, build)
+    if is_run and any(re.search(rf"(?:^|[ =:]|-o|\./){re.escape(path.name)}(?: |$)", part) for part in build[1:]):
+        return True
     is_usual_output = path.stem == file.stem or path.name == "a.out"
-    if word.startswith("./") and not path.suffix and word != build[0]:
-        return is_usual_output or is_needed_to_build or any(part.endswith(f"={path}") for part in build)
-    return is_usual_output and not is_needed_to_build
+    return is_usual_output and path not in map(Path, build)

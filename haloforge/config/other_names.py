@@ -46,6 +46,7 @@ USER_KEY_PREFIXES = (
     "model.chat_template_kwargs.",
     "columns.",
     "data.columns.",
+    "languages.",
 )
 """Blocks whose keys the user chooses."""
 SFT_KEYS = {

@@ -16,6 +16,7 @@ from pydantic import BaseModel, ValidationError
 
 import haloforge
 from haloforge.config.blocks import Block, expand_short_form
+from haloforge.config.languages import locate_languages
 from haloforge.config.other_names import CUSTOM_TYPE, translate_keys
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
@@ -180,6 +181,8 @@ def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
         return {key: locate(f"verifier.{key}", value) for key, value in stage.items()}
 
     def locate(key: str, value: Any) -> Any:
+        if key == "languages":
+            return locate_languages(folder, value)
         if key == "verifier.stages" and isinstance(value, list):
             return [locate_in_stage(stage) for stage in value]
         if key == "episodes.tools" and isinstance(value, list):
@@ -213,7 +216,7 @@ def flatten(data: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
     return leaves
 
 
-MAPPING_KEYS = ("verifier.args", "hardware.env", "evaluation.prompts", "columns", "data.columns")
+MAPPING_KEYS = ("verifier.args", "hardware.env", "evaluation.prompts", "columns", "data.columns", "languages")
 """Values that are mappings themselves and are replaced as a whole."""
 
 

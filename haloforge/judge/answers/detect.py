@@ -52,6 +52,12 @@ def parse_language(name: str | None) -> str | None:
     return ALIASES[versioned[1]]
 
 
+def parse_other_language(name: str | None) -> str | None:
+    """Return the name in lower case if it means a language that is not built in, such as one of `languages`."""
+    spelling = (name or "").strip().lower()
+    return None if spelling in ("", "any") or parse_language(spelling) else spelling
+
+
 _LITERALS = re.compile(r"(^[ \t]*#[ \t]*include[^\n]*)|\"\"\".*?\"\"\"|'''.*?'''|\"(?:\\.|[^\"\\\n])*\"", re.S | re.M)
 """Matches a string literal, or in group 1 an #include line, whose quoted file name must be kept."""
 _MARKS = {

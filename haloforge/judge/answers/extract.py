@@ -15,10 +15,11 @@ from collections.abc import Callable, Collection, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
-from haloforge.judge.answers.detect import ALIASES, detect_language, parse_language
+from haloforge.judge.answers.detect import ALIASES, detect_language, parse_language, parse_other_language
 from haloforge.judge.answers.fences import Block, find_code_blocks, find_fenced_blocks
 from haloforge.judge.answers.joining import MAX_BLOCKS, build_program, compile_definition_pattern
 from haloforge.judge.answers.lexing import is_copied, squeeze_lines
+from haloforge.judge.answers.other_languages import extract_other_code
 from haloforge.judge.answers.own_files import resolve_own_files
 from haloforge.judge.answers.prose import does_something, is_well_formed
 from haloforge.judge.answers.tool_calls import fence_calls, open_call
@@ -76,6 +77,9 @@ def extract_code(
         entry_points: names that the task's tests call; the tests then bring the `main`.
         prompt: the task's text. A block that is copied from it is the program only if no other can be.
     """
+    if other_language := parse_other_language(language):
+        return Extracted(extract_other_code(_unwrap_reply(text), other_language, prompt), None)
+
     current = Extracted(text, None)
     while current.code:
         extracted = _extract_once(current.code, parse_language(language), entry_points, prompt)

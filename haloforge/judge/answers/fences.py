@@ -17,7 +17,7 @@ from haloforge.judge.answers.detect import ALIASES, detect_language
 from haloforge.judge.answers.lexing import LEXED_LANGUAGES, mask_literals
 from haloforge.judge.answers.prose import does_something, is_code, is_prose, may_be_prose, remove_prose
 
-_NON_PROGRAM_TAGS = {
+NON_PROGRAM_TAGS = {
     "text", "txt", "plain", "plaintext", "output", "input", "stdout", "stdin", "console", "terminal", "log",
     "bash", "sh", "shell", "zsh", "cmd", "bat", "diff", "patch", "json", "yaml", "toml", "xml", "html", "markdown",
     "md", "math", "latex", "makefile", "cmake",
@@ -339,4 +339,4 @@ def _read_after_fence(rest: str, block_continues: bool) -> tuple[str | None, int
 
 
 def _is_known_tag(name: str) -> bool:
-    return name in ALIASES or name in _NON_PROGRAM_TAGS
+    return name in ALIASES or name in NON_PROGRAM_TAGS

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from haloforge.judge.verifiers.arguments import list_parameters
     from haloforge.judge.verifiers.auto import MultiLanguageVerifier
     from haloforge.judge.verifiers.base import Verifier, format_reasons, make_printable
+    from haloforge.judge.verifiers.builds.own_languages import parse_languages, suggest_definition
     from haloforge.judge.verifiers.custom import CustomCode, collect_code, install_code, is_custom, names_users_own
     from haloforge.judge.verifiers.pickled import (
         CLASS_NAME,

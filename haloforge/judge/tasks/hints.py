@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from haloforge.core.records import Task
-from haloforge.judge.answers.detect import detect_language, detect_tests_language, parse_language
+from haloforge.judge.answers.detect import detect_language, detect_tests_language, parse_language, parse_other_language
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.kinds import get_form
 from haloforge.judge.languages import LANGUAGES, get_title
@@ -67,6 +67,11 @@ def _has_fixed_prompt(task: Task) -> bool:
 
 def find_unnamed_language(task: Task, languages: Collection[str], system_prompt: str | None) -> str | None:
     """Return the language of the answer, such as "C or C++", if the model is not told it."""
+    own_language = parse_other_language(task.language)
+    if own_language and own_language in languages:
+        is_named = re.search(rf"(?i)(?<!\w){re.escape(own_language)}(?!\w)", join_visible_text(task, system_prompt))
+        return None if is_named else own_language
+
     declared = parse_language(task.language) if task.names_language else detect_tests_language(task)
     if declared:
         accepted = [declared]

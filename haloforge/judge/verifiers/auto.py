@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from haloforge.core.records import NO_CODE, UNKNOWN, Answer, Task, VerifyResult
-from haloforge.judge.answers.detect import languages_of, parse_language
+from haloforge.judge.answers.detect import languages_of, parse_language, parse_other_language
 from haloforge.judge.kinds import get_kind, list_kinds
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.kinds.record import Kind
@@ -44,15 +44,23 @@ class MultiLanguageVerifier(ProgramVerifier):
     rows = EVERY_LANGUAGE
 
     def __init__(
-        self, max_workers: int = 8, *, trust: str = "auto", python_packages: Sequence[str] = (), **common: Any
+        self,
+        max_workers: int = 8,
+        *,
+        trust: str = "auto",
+        python_packages: Sequence[str] = (),
+        languages: Mapping[str, Any] | None = None,
+        **common: Any,
     ) -> None:
         """
         Args:
             trust, python_packages: see PythonTests.
+            languages: the user's own languages, as in the setting of that name.
             common: see ProgramVerifier.
         """
         super().__init__(max_workers, **common)
         self.take_packages(python_packages)
+        self.take_languages(languages)
         self.trust = trust
 
         settings = {name: getattr(self, name) for name in _SHARED_SETTINGS}
@@ -64,6 +72,8 @@ class MultiLanguageVerifier(ProgramVerifier):
         )
 
     def _find_delegate(self, task: Task) -> Verifier | None:
+        if get_kind(task).is_code and parse_other_language(task.language) in self.own_languages:
+            return None
         return next((delegate for kind, delegate in self._delegates.items() if kind.claims(task)), None)
 
     def judge(self, answer: Answer) -> VerifyResult:

@@ -18,6 +18,7 @@ from haloforge.judge.languages import LANGUAGES
 from haloforge.judge.provenance.stamps import stamp_files
 from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.builds import list_search_path
+from haloforge.judge.verifiers.builds.own_languages import OwnLanguage, parse_languages
 
 LIBRARIES = "libraries"
 """The key of the stamps in a machine's description. They differ between machines that have the same packages."""
@@ -56,6 +57,8 @@ def stamp_libraries(arguments: Mapping[str, Any], leave_out: tuple[str, ...] = (
         stamps["mounts"] = stamp_files(mounts, leave_out=leave_out)
     if names := _collect(arguments, "python_packages"):
         stamps["python_packages"] = stamp_python_packages(names)
+    for name, own_language in _collect_languages(arguments).items():
+        stamps[f"language {name}"] = own_language.stamp(leave_out)
     return stamps
 
 
@@ -79,6 +82,14 @@ def _collect(arguments: Mapping[str, Any], name: str) -> list[str]:
         if isinstance(stage, Mapping):
             values += _collect(stage.get("args") or {}, name)
     return values
+
+
+def _collect_languages(arguments: Mapping[str, Any]) -> dict[str, OwnLanguage]:
+    languages = parse_languages(arguments.get("languages"))
+    for stage in arguments.get("stages") or ():
+        if isinstance(stage, Mapping):
+            languages |= _collect_languages(stage.get("args") or {})
+    return languages
 
 
 def _expand(patterns: Iterable[str]) -> list[str]:

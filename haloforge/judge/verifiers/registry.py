@@ -129,7 +129,7 @@ VERIFIERS |= {name: make_verifier(name) for name in LANGUAGE_ROWS if name not in
 
 COMMON_ARGUMENTS = (
     "max_workers", "cpu_s", "compile_cpu_s", "memory_mb", "mounts", "allow_weak", "reference_multiple",
-    "reference_floor_s", "call_timeout_s",
+    "reference_floor_s", "call_timeout_s", "languages",
 )  # fmt: skip
 """Arguments that every verifier of a run is given; a class that has no use for one need not take it."""
 _DEFAULT_ARGUMENTS = {

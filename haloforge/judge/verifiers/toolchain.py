@@ -159,6 +159,11 @@ def _list_candidates(tool: str) -> Iterator[Tool]:
         yield Tool(find_interpreter()[0])
         return
 
+    if os.path.isabs(tool):
+        if shutil.which(tool):
+            yield _locate_by_path(tool)
+        return
+
     folders: Iterable[str] = os.environ.get("PATH", os.defpath).split(os.pathsep)
     list_usual_folders = load_tool_function(tool, "usual_folders")
     if list_usual_folders:  # PATH may lack them in a job or a service
@@ -169,6 +174,13 @@ def _list_candidates(tool: str) -> Iterator[Tool]:
         located = locate_tool(tool, path) if path else None
         if located:
             yield located
+
+
+def _locate_by_path(path: str) -> Tool:
+    """Return a program that the user has named. Sandboxes see its Python environment, or else only its own file."""
+    if is_visible(path):
+        return Tool(path)
+    return find_python_tool(path) or Tool(path, tuple(dict.fromkeys((path, os.path.realpath(path)))))
 
 
 def is_readable(tool: Tool) -> bool:

@@ -30,6 +30,7 @@ class ExecutionVerifier(ProgramVerifier):
         test_cases: Sequence[Case | Mapping[str, str]] = (),
         mode: str | None = None,
         python_packages: Sequence[str] = (),
+        languages: Mapping[str, Any] | None = None,
         **common: Any,
     ) -> None:
         """
@@ -38,10 +39,12 @@ class ExecutionVerifier(ProgramVerifier):
             mode: exact | contains | regex | numeric (docs/reference/tasks.md): how outputs are compared
                 unless the task specifies it. None: word by word in each line.
             python_packages: the pip names of packages that Python programs may import besides the standard library.
+            languages: the user's own languages, as in the setting of that name.
             common: see Verifier.
         """
         super().__init__(max_workers, **common)
         self.take_packages(python_packages)
+        self.take_languages(languages)
 
         if self.warn or self.run_after_compile or self.check_only:
             raise BadInput(

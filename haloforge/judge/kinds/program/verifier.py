@@ -31,8 +31,10 @@ from haloforge.judge.languages.python.build import make_python_row
 from haloforge.judge.tasks.progress import log_progress
 from haloforge.judge.tasks.writing import compute_content_digest
 from haloforge.judge.verifiers import rewards
+from haloforge.judge.verifiers.arguments import list_parameters
 from haloforge.judge.verifiers.base import make_printable, refuse_answers
 from haloforge.judge.verifiers.builds import Language, Probes, choosing
+from haloforge.judge.verifiers.builds.own_languages import OwnLanguage, parse_languages, suggest_definition
 from haloforge.judge.verifiers.harness import HarnessSecret, UnsupportedTests
 from haloforge.judge.verifiers.once import OncePerKey
 from haloforge.judge.verifiers.stub_trial import StubTrial, has_test_code
@@ -64,6 +66,8 @@ class ProgramVerifier(ProgramRunner):
     """Language → how it is built and run."""
     python_packages: tuple[str, ...] = ()
     """What Python programs may import besides the standard library."""
+    own_languages: Mapping[str, OwnLanguage] = {}
+    """The user's own languages, which are among the rows too."""
 
     def __init__(self, max_workers: int = 8, **common: Any) -> None:
         """
@@ -75,6 +79,7 @@ class ProgramVerifier(ProgramRunner):
         self._reference_runs: OncePerKey[_ReferenceRun] = OncePerKey()
         self._stub_trial = StubTrial(self, self._judge_stub)
         self._accepts_nonsense: OncePerKey[bool] = OncePerKey()
+        self._started: OncePerKey[None] = OncePerKey()
         self._needs_no_answer: dict[tuple[str, str], bool] = {}
         """(language, digest of a task) → whether its tests build without an answer."""
 
@@ -82,6 +87,11 @@ class ProgramVerifier(ProgramRunner):
         """Let Python programs import these packages. For subclasses that judge Python."""
         self.python_packages = tuple(python_packages)
         self.rows = {**self.rows, **make_python_row(self.python_packages)}
+
+    def take_languages(self, languages: Mapping[str, Any] | None) -> None:
+        """Also judge the languages of the setting `languages`. For subclasses that judge any language."""
+        self.own_languages = parse_languages(languages)
+        self.rows = {**self.rows, **{name: language.row for name, language in self.own_languages.items()}}
 
     def judge(self, answer: Answer) -> VerifyResult:
         if answer.task.place and answer.task.language in self.rows:
@@ -250,13 +260,17 @@ class ProgramVerifier(ProgramRunner):
 
     def _explain_failing_reference(self, task: Task, language: Language) -> str:
         """Return why the task's tests are of no use, if its reference solution shows that; else ""."""
-        if not task.reference or not task.has_checks or not all(map(has_tool, language.tools)):
+        own_language = self.own_languages.get(language.name)
+        is_installed = own_language.is_installed if own_language else all(map(has_tool, language.tools))
+        if not task.reference or not task.has_checks or not is_installed:
             return ""
         return self._try_reference(task).fault
 
     def check(self, prompts: Sequence[Task]) -> None:
         refuse_answers(self.name, prompts)
         prompts = self._projects.check(prompts, self.rows)
+        for name in self.own_languages.keys() & languages_of(prompts):
+            self._try_tools(self.own_languages[name])
 
         task_checkers = {checker for checker in map(self.checker, prompts) if checker}
         with ThreadPoolExecutor(self.max_workers) as pool:  # build the checkers in parallel; `refusal` reuses them
@@ -269,6 +283,11 @@ class ProgramVerifier(ProgramRunner):
         for task in prompts:
             if reason := self._explain_unfit(task):
                 raise BadInput(reason)
+
+    def _try_tools(self, language: OwnLanguage) -> None:
+        """Raise MissingTool if the tools are here, but cannot start. References would get the blame otherwise."""
+        if language.is_installed:
+            self._started.get(language.name, partial(language.require_start, self.box, self.builder.limits))
 
     def _explain_unfit(self, task: Task) -> str:
         """Return why answers to the task could not be judged, or ""."""
@@ -306,10 +325,18 @@ class ProgramVerifier(ProgramRunner):
             row = self.rows[parse_language(language) or language]
             if row.ready:
                 row.ready()
+            if row.name in self.own_languages:
+                self._try_tools(self.own_languages[row.name])
         return level
 
     def refusal(self, task: Task, language: Language) -> str:
         """Return why the task cannot be judged in this language, as a phrase that follows "which has"; "" if it can."""
+        has_cases = task.tests_kind == "stdio" or (not task.has_checks and self.cases(task))
+        if language.name in self.own_languages and not has_cases:
+            return (
+                f"{f'tests_kind {task.tests_kind}' if task.has_checks else 'no tests'}, but a task in {language.name} "
+                'needs cases of input and output: "tests": [{"input": "4", "output": "8"}]'
+            )
         if task.tests_kind not in ("stdio", "compile_only", *language.kinds):
             return f"tests_kind {task.tests_kind} in {language.name}"
         has_no_compiler = language.only_parsed and task.names_language
@@ -358,13 +385,18 @@ class ProgramVerifier(ProgramRunner):
         """See Verifier.required_tools. Raises MissingTool, and BadInput for a language that has no row."""
         name = parse_language(language) or language
         if name not in self.rows:
-            raise BadInput(f"verifier {self.name} cannot judge {language}; it knows {', '.join(self.rows)}")
+            can_be_added = not parse_language(language) and "languages" in list_parameters(type(self))
+            hint = f". {suggest_definition(name)}" if can_be_added else ""
+            raise BadInput(f"verifier {self.name} cannot judge {language}; it knows {', '.join(self.rows)}{hint}")
+        if name in self.own_languages:
+            self.own_languages[name].require_files()
         return tuple(find_tool_path(tool) for tool in self.rows[name].tools)
 
     def fingerprint(self) -> dict[str, Any] | None:
         if self.mounts or self.python_packages or not type(self).__module__.startswith("haloforge."):
             return None  # mounts, packages and a custom subclass can all change unnoticed
-        rows = [row.here() for row in self.rows.values()]
+        # A user's tools are never run outside a sandbox. Their files are stamped instead (verifiers/installed.py).
+        rows = [row.here() for name, row in self.rows.items() if name not in self.own_languages]
         tools: list[str] = []
         for row in rows:
             tools += row.tools

@@ -68,6 +68,10 @@ class OwnLanguage:
             words[command.index(program)] = find_tool_path(self._tools[program])
         return tuple(words)
 
+    @property
+    def is_installed(self) -> bool:
+        return all(map(has_tool, self._tools.values())) and all(map(os.path.exists, self.mounts))
+
     def require_files(self) -> None:
         """Raise MissingTool if this node lacks a tool or a mount."""
         for word, tool in self._tools.items():

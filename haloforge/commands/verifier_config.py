@@ -1,15 +1,21 @@
-"""`--config` for the commands that verify without a run: they take the config's languages, verifier and limits."""
+"""`--config` for the commands that read or verify tasks without a run. They take from it what concerns them."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
+
+from haloforge.commands.columns import parse_columns
+
+if TYPE_CHECKING:
+    from haloforge.config import RaftConfig
 
 VerifierConfig = Annotated[
     str | None, typer.Option("--config", help="YAML config file, for its languages, verifier and limits")
 ]
+TasksConfig = Annotated[str | None, typer.Option("--config", help="YAML config file, for its columns")]
 
 
 def choose_verifier(
@@ -23,21 +29,36 @@ def choose_verifier(
     if config_name is None:
         return verifier or "auto", dict(settings or {})
 
-    from haloforge import config as schema
-    from haloforge.commands.config import best_fitting_schema
-    from haloforge.evaluation.verifier_settings import build_language_arguments, build_verifier_arguments
+    from haloforge.config import RaftConfig
+    from haloforge.evaluation.verifier_settings import build_verifier_arguments
 
-    layer = schema.read_layer(schema.find_config(config_name))
-    if best_fitting_schema(layer.values) is schema.SftConfig:
-        arguments = build_language_arguments(schema.resolve(schema.SftConfig, [layer]).config)
-        return verifier or "auto", arguments | dict(settings or {})
+    config = _read_config(config_name)
+    if verifier:
+        config = config.with_values({"verifier.type": verifier})
 
-    typed = schema.ConfigLayer("--verifier", {"verifier.type": verifier} if verifier else {})
-    config = schema.resolve(schema.RaftConfig, [layer, typed]).config
-    defaults = build_verifier_arguments(schema.RaftConfig())
+    # Defaults are left out, so that a config without such settings gives the same stored verdicts as none.
+    defaults = build_verifier_arguments(RaftConfig())
     arguments = {
         name: value
         for name, value in build_verifier_arguments(config).items()
         if name not in defaults or value != defaults[name]
     }
     return config.verifier.type, arguments | dict(settings or {})
+
+
+def choose_columns(config_name: str | None, typed: list[str] | None) -> dict[str, str]:
+    """Return the config's mapping of columns, overridden by each `--column`. Raises BadInput."""
+    configured = _read_config(config_name).columns if config_name else {}
+    return configured | parse_columns(typed)
+
+
+def _read_config(name: str) -> RaftConfig:
+    """Read a config of `raft train`, or what one of `sft train` says about tasks."""
+    from haloforge import config as schema
+    from haloforge.commands.config import best_fitting_schema
+
+    layer = schema.read_layer(schema.find_config(name))
+    config = schema.resolve(best_fitting_schema(layer.values), [layer]).config
+    if isinstance(config, schema.RaftConfig):
+        return config
+    return schema.RaftConfig().with_values({"languages": config.languages, "columns": config.data.columns})

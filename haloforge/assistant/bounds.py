@@ -6,36 +6,16 @@ import os
 from pathlib import Path
 
 from haloforge import config as schema
+from haloforge.assistant.allowed_settings import INPUT_KEYS, is_allowed
 from haloforge.config import RaftConfig, ResolvedConfig
 from haloforge.config.blocks import list_sources
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.jobs.preparation.commits import SOURCE_KEYS
 from haloforge.judge.api.importers import list_source_files
-from haloforge.judge.api.verifiers import VERIFIERS
 
 MAX_TEXT_BYTES = 2**20
 """The size limit of code, of tests, and of a prompt."""
-INPUT_KEYS = ("model.name", "model.base", "sft_checkpoint", "raft.control_of", *SOURCE_KEYS)
-"""Settings that name input files or folders, which must be inside the working directory."""
-USER_KEYS = (
-    "allow_weak",
-    "cluster.address",
-    "episodes.environment",
-    "episodes.tools",
-    "hardware.env",
-    "verifier.args",
-    "verifier.mounts",
-    "verifier.stages",
-    "model.trust_remote_code",
-)
-"""Settings that only the user may change: they run code outside the sandbox, weaken it, or reach other machines."""
-_ATTENTIONS = ("sdpa", "eager", "flash_attention_2")  # any other name may load a kernel from the hub
-ALLOWED_VALUES = {
-    "verifier.type": tuple(name for name in VERIFIERS if name not in ("msvc", "subprocess", "chain")),
-    "model.attn_implementation": _ATTENTIONS,
-}
-"""The safe values of some settings. Any other value could reach outside the sandbox."""
 
 
 def resolve_inside(name: str | Path) -> Path:
@@ -86,10 +66,8 @@ def require_bounded_run(resolved: ResolvedConfig[RaftConfig], allow_weak: bool) 
             for name in names:
                 _require_input_inside(name, key in SOURCE_KEYS)
 
-        has_unsafe_value = key in ALLOWED_VALUES and value not in ALLOWED_VALUES[key]
-        reaches_out = key in USER_KEYS or has_unsafe_value
         is_granted_by_user = key == "allow_weak" and allow_weak
-        if reaches_out and not is_granted_by_user and not _is_shipped(resolved, key):
+        if not (is_allowed(key, value) or is_granted_by_user or _is_shipped(resolved, key)):
             raise BadInput(
                 f"this value of {key} may reach beyond the sandbox: leave it out, or ask the user to start the run "
                 "with `haloforge raft train`"

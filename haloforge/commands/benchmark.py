@@ -121,7 +121,10 @@ def run(
             raise BadInput("name the tasks with --prompts")
 
         from haloforge.benchmark.tasks import TaskReader
+        from haloforge.jobs.preparation.languages import inherit_languages
 
+        if not server:
+            settings = inherit_languages(settings, model or filter(None, [settings.start_point]))
         reader = TaskReader(settings, limit, few_shot, group_with, choose_database(database, tables, no_values))
         measure_and_print(
             settings,

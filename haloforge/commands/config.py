@@ -59,14 +59,15 @@ def validate(
 
 
 def check_verifier(file: str, config: RaftConfig | SftConfig) -> None:
-    """Raises BadInput if a RAFT config names a verifier that does not exist."""
-    from haloforge.judge.api.verifiers import kind_of
+    """Raises BadInput if a config has an invalid language, or names a verifier that does not exist."""
+    from haloforge.judge.api.verifiers import kind_of, parse_languages
 
-    if isinstance(config, RaftConfig):
-        try:
+    try:
+        parse_languages(config.model_dump()["languages"])
+        if isinstance(config, RaftConfig):
             kind_of(config.verifier.type)
-        except BadInput as e:
-            raise BadInput(f"{file}: {e}") from e
+    except BadInput as e:
+        raise BadInput(f"{file}: {e}") from e
 
 
 @app.command("schema")

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from haloforge.commands import mining
-from haloforge.commands.columns import Columns, parse_columns
+from haloforge.commands.columns import Columns
 from haloforge.commands.options import Debug, SkipBad, collect_settings
+from haloforge.commands.verifier_config import TasksConfig, VerifierConfig, choose_columns, choose_verifier
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES, BadInput
 from haloforge.core.ownership import has_rows_with, require_own_file
@@ -120,6 +121,7 @@ def split(
     ] = None,
     seed: Seed = 0,
     column: Columns = None,
+    config: TasksConfig = None,
     debug: Debug = False,
 ) -> None:
     """Split a file into training and held-out rows. Rows on one problem or function stay together."""
@@ -131,7 +133,7 @@ def split(
         if held_out + validation > 1:
             raise BadInput("--held-out and --validation are more than 1 together")
         sources = [find_source(name, "input") for name in files]
-        rows = read_joined_rows(sources, parse_columns(column))
+        rows = read_joined_rows(sources, choose_columns(config, column))
 
         shares = {"train.jsonl": 1 - held_out - validation, "heldout.jsonl": held_out}
         if validation:
@@ -163,6 +165,7 @@ def decontaminate(
     output: Annotated[str | None, typer.Option(help="file for what is left (NAME.clean.jsonl)")] = None,
     words: Annotated[int, typer.Option(min=3, help="words in a row that count as an overlap")] = 10,
     column: Columns = None,
+    config: TasksConfig = None,
     debug: Debug = False,
 ) -> None:
     """Remove rows that overlap with evaluation data, and say which and why."""
@@ -171,7 +174,7 @@ def decontaminate(
 
     with exit_on_error(debug):
         sources = [find_source(name, "input") for name in files]
-        rows = read_joined_rows(sources, parse_columns(column))
+        rows = read_joined_rows(sources, choose_columns(config, column))
         leaks = find_leaking_rows(rows, find_base_folder(sources[0]), against, words)
         beside = locate_outputs(files[0], sources[0])
         clean_file = paths.resolve_output(output) if output else beside.with_name(f"{beside.stem}.clean.jsonl")
@@ -191,26 +194,27 @@ def decontaminate(
 
 
 @app.command()
-def stats(files: Rows, column: Columns = None, debug: Debug = False) -> None:
+def stats(files: Rows, column: Columns = None, config: TasksConfig = None, debug: Debug = False) -> None:
     """Count what each file has: its fields and their use, languages, kinds of tests, lengths, repeated problems."""
     from haloforge.data.stats import describe_file
     from haloforge.judge.api.importers import find_source
 
     with exit_on_error(debug):
         for source in [find_source(name, "input") for name in files]:
-            show(*describe_file(source, parse_columns(column)))
+            show(*describe_file(source, choose_columns(config, column)))
 
 
 @app.command()
 def validate(
     files: Annotated[list[str], typer.Argument(help="files or folders of tasks with references")],
-    verifier: Annotated[str, typer.Option(help="name from `haloforge verifiers list`")] = "auto",
+    verifier: Annotated[str | None, typer.Option(help="name from `haloforge verifiers list` (auto)")] = None,
     mutant_count: Annotated[int, typer.Option("--changes", min=0, help="mutants to test per reference solution")] = 12,
     output: Annotated[str | None, typer.Option(help="file for the findings (NAME.audit.jsonl)")] = None,
     max_workers: Annotated[int | None, typer.Option(min=1, help="answers verified at once (one per CPU)")] = None,
     packages: Annotated[str | None, typer.Option(help="packages that Python answers may import: numpy,attrs")] = None,
     args: Annotated[list[str] | None, typer.Option(help="set a verifier argument: cpu_s=5")] = None,
     column: Columns = None,
+    config: VerifierConfig = None,
     skip_bad: SkipBad = False,
     debug: Debug = False,
 ) -> None:
@@ -227,7 +231,7 @@ def validate(
     with exit_on_error(debug):
         sources = [find_source(name, "prompts") for name in files]
         bad_rows = BadRows(skip_bad)
-        prompts = [*map(add_solution, read_prompts(sources, bad=bad_rows, columns=parse_columns(column)))]
+        prompts = [*map(add_solution, read_prompts(sources, bad=bad_rows, columns=choose_columns(config, column)))]
         beside = locate_outputs(files[0], sources[0])
         report = paths.resolve_output(output) if output else beside.with_name(f"{beside.stem}.audit.jsonl")
         if report.is_dir():
@@ -243,7 +247,7 @@ def validate(
 
         flag_values = {"max_workers": max_workers, "python_packages": packages.split(",") if packages else None}
         settings = collect_settings(flag_values, args, "--args", "cpu_s=2")
-        judge = Judge(verifier, settings)
+        judge = Judge(*choose_verifier(config, verifier, settings))
         untried = check_auditable(prompts, judge, bad_rows)
         untried_ids = {finding.id for finding in untried}
         prompts = [prompt for prompt in prompts if prompt.id not in untried_ids]
@@ -349,6 +353,7 @@ def answer(
     max_tokens: MaxTokens = None,
     hours: Annotated[float | None, typer.Option(help="stop after this many hours")] = None,
     column: Columns = None,
+    config: VerifierConfig = None,
     skip_bad: SkipBad = False,
     quiet: Quiet = False,
     debug: Debug = False,
@@ -361,14 +366,15 @@ def answer(
     from haloforge.data.generating.backends import TokenBudget, parse_price
     from haloforge.data.generating.teacher import Teacher, choose_tasks, find_teacher
     from haloforge.judge.api.importers import find_source, locate_outputs, read_prompts
-    from haloforge.judge.api.tasks import BadRows
+    from haloforge.judge.api.tasks import BadRows, add_language_hint
     from haloforge.judge.api.verdicts import Judge
 
     with exit_on_error(debug, quiet):
         bad_rows = BadRows(skip_bad)
-        judge = Judge()
+        kind, arguments = choose_verifier(config)
+        judge = Judge(kind, arguments)
         sources = [find_source(name, "prompts", limit) for name in files]
-        columns = parse_columns(column)
+        columns = choose_columns(config, column)
         beside = locate_outputs(files[0], sources[0])
         left_out = Counter[str]()
 
@@ -385,7 +391,8 @@ def answer(
             :limit
         ]
         refused_ids = judge.check(tasks, bad_rows)
-        tasks = [task for task in tasks if task.id not in refused_ids]
+        own_languages = arguments.get("languages", ())
+        tasks = [add_language_hint(task, own_languages) for task in tasks if task.id not in refused_ids]
         if not tasks:
             raise BadInput(f"a teacher can be asked about no task of {', '.join(files)}: {'; '.join(left_out)}")
 

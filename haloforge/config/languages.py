@@ -14,6 +14,8 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
+from haloforge.core.paths import remove_upload_folder
+
 _NEVER_MOUNTED = ("/dev/", "/proc/")
 
 
@@ -55,6 +57,9 @@ def _locate_language(folder: Path, language: Any) -> Any:
 
 
 def _make_absolute(folder: Path, path: str) -> str:
+    # A stored run may name a job's copy of the working directory, which is gone. Ours has the same files.
+    if (in_upload := remove_upload_folder(path)) != path:
+        return os.path.abspath(in_upload)
     return os.path.abspath(folder / os.path.expanduser(path))
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -33,6 +34,11 @@ def is_temporary(path: Path) -> bool:
         return False
     environment = json.loads(os.environ["RAY_JOB_CONFIG_JSON_ENV_VAR"]).get("runtime_env") or {}
     return bool(environment.get("working_dir")) and path.absolute().is_relative_to(Path.cwd())
+
+
+def remove_upload_folder(text: str) -> str:
+    """Make the paths in a text relative that lie in any job's copy of its working directory, on any node."""
+    return re.sub(r"/[^\s']*/working_dir_files/_ray_pkg_\w+(?:/|\b)", "./", text)
 
 
 def resolve_output(path: str) -> Path:

@@ -111,7 +111,8 @@ def audit(
     """
     allow_weak = getattr(judge.verifier, "allow_weak", False)
     packages = getattr(judge.verifier, "python_packages", ())
-    runner = OutputRunner(judge.slots, allow_weak=allow_weak, python_packages=packages)
+    languages = judge.verifier.created_with[1].get("languages")
+    runner = OutputRunner(judge.slots, languages=languages, allow_weak=allow_weak, python_packages=packages)
     unusable = find_unusable(tasks, max_workers=judge.slots, allow_weak=allow_weak)
     gate = Gate(judge.verify)
 

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from functools import cache, partial
 from typing import Any
 
-from haloforge.config import RaftConfig, SftConfig, VerifierBlock
+from haloforge.config import RaftConfig, VerifierBlock
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Sample, TrlCompletion
 from haloforge.judge.api.verdicts import Fingerprints, Judge, VerdictCache, open_verdict_cache
-from haloforge.judge.api.verifiers import ProgramVerifier, kind_of, list_parameters, names_users_own
+from haloforge.judge.api.verifiers import ProgramVerifier, kind_of, names_users_own
 from haloforge.model.rendering import load_tokenizer
 from haloforge.model.trl_form import decode_as_trl
 
@@ -32,17 +32,13 @@ def build_verifier_arguments(config: RaftConfig) -> dict[str, Any]:
         "reference_floor_s": config.limits.reference_floor_s,
         "allow_weak": config.allow_weak,
     }
-    arguments |= build_language_arguments(config)
+    if config.languages:
+        arguments |= config.model_dump(include={"languages"})
     if block.type != "chain":
         if block.stages or block.weights:
             raise BadInput(f"verifier.stages and verifier.weights need type: chain, but verifier.type is {block.type}")
         return {**arguments, **block.args}
     return {**arguments, "stages": block.stages, "weights": block.weights, **block.args}
-
-
-def build_language_arguments(config: RaftConfig | SftConfig) -> dict[str, Any]:
-    """The verifier's argument `languages`. It is left out if empty, so that it changes no other run's provenance."""
-    return config.model_dump(include={"languages"}) if config.languages else {}
 
 
 def load_trl_decoder(config: RaftConfig, model_dir: str) -> Callable[[Sample], TrlCompletion]:
@@ -65,4 +61,4 @@ def list_verifier_languages(config: RaftConfig) -> tuple[str, ...]:
     """Return the languages that the verifier accepts. Empty if it declares none."""
     verifier = kind_of(config.verifier.type)
     built_in = tuple(verifier.rows) if issubclass(verifier, ProgramVerifier) else ()
-    return (*built_in, *config.languages) if "languages" in list_parameters(verifier) else built_in
+    return (*built_in, *config.languages)

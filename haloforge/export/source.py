@@ -19,6 +19,7 @@ from haloforge.evaluation.abstention import read_floor, settle_abstentions
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.verified import collect_outcomes
 from haloforge.evaluation.verifier_settings import list_verifier_languages
+from haloforge.jobs.preparation.languages import inherit_languages
 from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.run_store import read_held_out
 from haloforge.jobs.preparation.tasks import read_tasks_for
@@ -49,7 +50,7 @@ class ExportSource:
     name: str
     """The name used in file names and in the model card."""
     config: RaftConfig = field(default_factory=RaftConfig)
-    """Only the blocks `model`, `generation`, `verifier` and `limits` are used."""
+    """Only the blocks `model`, `generation`, `verifier`, `languages` and `limits` are used."""
     tasks: Mapping[str, Task] = field(default_factory=dict)
     """The exported model is measured with these tasks, if there are any."""
     greedy: float | None = None
@@ -104,10 +105,10 @@ def find_source(name: str, prompts: str | None, max_tasks: int, config: RaftConf
     with suppress(BadInput):  # it may be a hub id
         folder = paths.find_input(name, "model")
     if (folder / STATISTICS_FILE).is_file():
-        return _decide_form(_read_run(folder, prompts, max_tasks, config.model.base))
+        return _decide_form(_read_run(folder, prompts, max_tasks, config))
 
     start = resolve_start_point(find_model(name), other_base=config.model.base)
-    config = inherit_prompt_format(config, start)
+    config = inherit_languages(inherit_prompt_format(config, start), [name])
     tasks, groups = _read_named_tasks(config, start, prompts, max_tasks) if prompts else ({}, {})
     config = fit_to_context(config, start.base_dir) if tasks else config
     return _decide_form(ExportSource(start, folder.name or "model", config, tasks, groups=groups))
@@ -119,7 +120,7 @@ def _decide_form(source: ExportSource) -> ExportSource:
     return replace(source, config=config, tasks=apply_form(source.tasks, config), validation=validation)
 
 
-def _read_run(folder: Path, prompts: str | None, max_tasks: int, base: str | None) -> ExportSource:
+def _read_run(folder: Path, prompts: str | None, max_tasks: int, typed: RaftConfig) -> ExportSource:
     run = RunFolder.read(folder)
     if run.statistics.get("best_cycle") is None:
         raise BadInput(f"{folder} has no trained model yet: no cycle has come to its end")
@@ -129,8 +130,15 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int, base: str | Non
         stored_config = unseal_secrets(stored_config)
     except BadInput as e:
         log.warning("%s in %s, if the verifier needs it to measure the export", e, CONFIG_FILE)
-    config = RaftConfig.model_validate(stored_config) if stored_config else RaftConfig()
-    start = resolve_start_point(folder / "final_model", other_base=base)
+
+    # The config's relative paths refer to the folder in which the run was started.
+    launch_folder = Path(read_status(folder, count_rows=False).launch.folder)
+    working_folder = launch_folder if launch_folder.is_dir() else Path()
+    with chdir(working_folder):
+        config = RaftConfig.model_validate(stored_config or {})
+    config = config.with_values({"languages": config.languages | typed.languages})  # a tool may have moved
+
+    start = resolve_start_point(folder / "final_model", other_base=typed.model.base)
     source = ExportSource(start, folder.name, config, run=run)
 
     if prompts:
@@ -139,11 +147,7 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int, base: str | Non
     if not max_tasks:
         return source
 
-    # The config's relative paths refer to the folder in which the run was started.
-    launch_folder = Path(read_status(folder, count_rows=False).launch.folder)
-    if launch_folder.is_dir():
-        source = replace(source, working_folder=launch_folder)
-    source = replace(source, has_tools=config.episodes.has_tools)
+    source = replace(source, working_folder=working_folder, has_tools=config.episodes.has_tools)
     try:
         with chdir(source.working_folder):
             validation_tasks, held_out = read_held_out(config, run)

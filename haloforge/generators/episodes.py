@@ -176,6 +176,7 @@ def build_tool_settings(config: RaftConfig) -> ToolSettings:
         "memory_mb": config.limits.memory_mb,
         "python_packages": config.verifier.python_packages,
         "allow_weak": config.allow_weak,
+        **config.model_dump(include={"languages"}),
     }  # without verifier.mounts, which may hold tests
     return ToolSettings(
         block.tools, block.environment, block.timeout_s, block.max_result_characters, block.processes, limits

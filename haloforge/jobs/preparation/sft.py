@@ -31,6 +31,7 @@ from haloforge.jobs.preparation.sft_split import RowSplit, draw_named_split, dra
 from haloforge.jobs.preparation.start import require_method, warn_of_limits
 from haloforge.judge.api.importers import FieldReport
 from haloforge.judge.api.tasks import SftRow
+from haloforge.judge.api.verifiers import parse_languages
 from haloforge.model.checkpoint import StartPoint, find_model, resolve_start_point
 from haloforge.model.metadata import read_context_length
 from haloforge.model.project_form import decide_form
@@ -107,6 +108,7 @@ def prepare_sft(config: SftConfig, folder: SftFolder | None = None) -> PreparedS
     """
     require_packages("ray", "torch", "transformers", "peft", "trl", "tensorboard")
     require_trackers(config)
+    parse_languages(config.model_dump()["languages"])  # they are stored, for measuring the model later
     if not config.data.train_file:
         raise BadInput(
             "data.train_file (--data) is missing: give it as a flag or in the config. The other settings are model "

@@ -73,10 +73,11 @@ def find_unnamed_language(task: Task, languages: Collection[str], system_prompt:
         return None if is_named else own_language
 
     declared = parse_language(task.language) if task.names_language else detect_tests_language(task)
+    built_in = LANGUAGES.keys() & languages
     if declared:
         accepted = [declared]
-    elif len(languages) == 1 or set(languages) == {"c", "cpp"}:
-        accepted = sorted(languages)
+    elif len(built_in) == 1 or built_in == {"c", "cpp"}:
+        accepted = sorted(built_in)
     else:  # the verifier takes whatever language the model chooses
         return None
 

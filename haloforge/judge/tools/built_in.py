@@ -13,7 +13,7 @@ from haloforge.core import records as r
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
-from haloforge.judge.answers.detect import parse_language
+from haloforge.judge.answers.detect import parse_language, parse_other_language
 from haloforge.judge.kinds.program.execution import OutputRunner
 from haloforge.judge.kinds.sql.tool import require_database, run_query
 
@@ -55,7 +55,8 @@ SCHEMAS = {
 
 def find_language(task: Task) -> str | None:
     """Return the task's language. A task of a reward function has it only among its columns."""
-    return parse_language(task.language or str(task.metadata.get("language") or ""))
+    name = task.language or str(task.metadata.get("language") or "")
+    return parse_language(name) or parse_other_language(name)
 
 
 class BuiltInTools:

@@ -12,8 +12,10 @@ from typing import Any
 from haloforge.core.errors import MissingTool
 from haloforge.core.records import Task
 from haloforge.core.sealing import seal_secrets
+from haloforge.judge.answers.detect import languages_of
 from haloforge.judge.provenance import Provenance
 from haloforge.judge.verifiers import installed
+from haloforge.judge.verifiers.builds.own_languages import parse_languages
 from haloforge.judge.verifiers.cache_keys import describe_verifier
 from haloforge.judge.verifiers.custom import names_users_own
 from haloforge.judge.verifiers.registry import get_verifier
@@ -30,11 +32,19 @@ def describe_judging(kind: str, arguments: Mapping[str, Any], tasks: Iterable[Ta
         output: what the command writes. It may lie in a mounted folder, and is no change there.
     """
     own_files = (os.path.abspath(output) + os.sep, os.path.abspath(output.with_suffix("")) + ".")
+    tasks = list(tasks)
+    languages = parse_languages(arguments.get("languages"))
+    arguments = {name: value for name, value in arguments.items() if name != "languages"}
     packages = {
         **_describe_compilers(kind, arguments),
         installed.LIBRARIES: installed.stamp_libraries(arguments, leave_out=own_files),
         "projects": installed.digest_environments(tasks),
     }
+
+    # A user's languages count as compilers do. One that no task is in decides nothing.
+    used = languages if names_users_own(kind, arguments) else languages.keys() & languages_of(tasks)
+    if used:
+        packages["languages"] = {name: languages[name].stamp(own_files) for name in sorted(used)}
     provenance = describe_verifier(kind, arguments, packages)
 
     reward = provenance.to_json()["reward"]

@@ -6,24 +6,28 @@ reads answers and words prompts needs only the language's name, which the task h
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import shlex
 import shutil
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
+from pathlib import Path
 from typing import Any
 
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.paths import remove_upload_folder
 from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.languages import TOOLS, get_title
+from haloforge.judge.provenance import digest_values
 from haloforge.judge.provenance.stamps import stamp_files
 from haloforge.judge.sandbox import Limits
 from haloforge.judge.verifiers.base import make_printable
 from haloforge.judge.verifiers.builds import Build, Language, Unit, run_in_sandbox
 from haloforge.judge.verifiers.builds.builder import OpenSandbox, open_build_sandbox
-from haloforge.judge.verifiers.toolchain import find_tool_path, has_tool
+from haloforge.judge.verifiers.toolchain import find_installed_tool, find_tool_path, has_tool
 
 FILE_MARK = "{file}"
 _NAME = re.compile(r"[a-z0-9][a-z0-9_+#.-]*")
@@ -103,9 +107,21 @@ class OwnLanguage:
                     break
 
     def stamp(self, leave_out: tuple[str, ...] = ()) -> str:
-        """Return a digest that changes with the tools' files and with the mounts."""
-        tools = [find_tool_path(tool) for tool in self._tools.values() if has_tool(tool)]
-        return stamp_files([*tools, *self.mounts], leave_out=leave_out)
+        """Return a digest that changes with the commands, the tools' files and the mounts."""
+        commands = [remove_upload_folder(word) for word in (self.file, *self.build, "", *self.run)]
+        paths = [*filter(None, map(find_installed_tool, self._tools.values())), *self.mounts]
+
+        # Each Ray job unpacks its working directory anew, in another place, so there only the content can count.
+        uploaded = [path for path in paths if remove_upload_folder(path) != path]
+        installed = [path for path in paths if path not in uploaded]
+        return digest_values(commands, stamp_files(installed, leave_out=leave_out), *map(_digest_content, uploaded))
+
+
+@cache
+def _digest_content(path: str) -> str:
+    root = Path(path)
+    files = sorted(file for file in (root, *root.rglob("*")) if file.is_file() and "__pycache__" not in file.parts)
+    return digest_values(*((file.name, hashlib.sha256(file.read_bytes()).hexdigest()) for file in files))
 
 
 def _list_programs(command: tuple[str, ...]) -> list[str]:
@@ -201,5 +217,5 @@ def suggest_definition(name: str) -> str:
     return (
         "To add a language, pass --config with a file that says how its programs run:\n"
         "  languages:\n"
-        f'    {word}: {{file: main.{word}, run: "{word} {FILE_MARK}"}}'
+        f'    {word}: {{file: main.{word}, run: "INTERPRETER {FILE_MARK}"}}'
     )

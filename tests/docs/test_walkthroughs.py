@@ -63,8 +63,15 @@ def row(name: str, said: str) -> dict[str, object]:
 
 
 @pytest.mark.long
-def test_a_language_is_added_as_the_page_says(tmp_path, home):
-    (said,) = follow("Add a language, step by step", tmp_path)
+def test_a_language_is_added_with_a_config_as_the_page_says(tmp_path, home):
+    (said,) = follow("Add a language with a config", tmp_path)
+    assert "twice.awk: passed" in said
+    assert "1 of 1 pass their tests" in said
+
+
+@pytest.mark.long
+def test_a_language_is_built_in_as_the_page_says(tmp_path, home):
+    (said,) = follow("Build a language in, step by step", tmp_path)
     assert "twice.pl: compiled" in said
     assert (row("right", said)["status"], row("right", said)["trust"]) == ("passed", "output")
     assert row("wrong", said)["status"] == "wrong_answer"

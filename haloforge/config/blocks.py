@@ -213,9 +213,12 @@ class ReplayBlock(Block):
     """General-purpose examples that are mixed into training against forgetting (docs/guides/training.md#replay)."""
 
     file: str | None = None
-    """Rows as for SFT, ideally the model's own verified answers; unset: nothing is replayed."""
+    """Rows as for SFT, ideally the model's own verified answers. They take the place of `own_answers`."""
+    own_answers: bool | Literal["auto"] = "auto"
+    """The starting model answers up to 320 built-in general tasks, and its right answers are replayed. auto: on when
+    training on given solutions of code tasks: references, a teacher's answers, or SFT rows."""
     share: ShareBelowOne = 0.2
-    """Fraction of the training rows that come from the replay file."""
+    """Fraction of the training rows that are replayed."""
 
     @property
     def ratio(self) -> float:

@@ -45,9 +45,9 @@ def list_training_rules(config: RaftConfig | SftConfig) -> list[Rule]:
         (config.qlora.bits == 8, "qlora.quant_type qlora.double_quant", "with qlora.bits: 8"),
         (not config.sparse.use_rigl, "sparse.mask_update_interval sparse.mask_update_fraction", "without use_rigl"),
         (
-            not (config.replay.file or getattr(config.replay, "own_answers", False)),
+            not (config.replay.file or config.replay.own_answers),
             "replay.share",
-            "without replay.file",
+            "without replay.file or replay.own_answers",
         ),
         (
             not config.early_stopping.enabled,

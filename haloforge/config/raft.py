@@ -19,7 +19,6 @@ from haloforge.config.blocks import (
     NotNegative,
     OptimizerBlock,
     Positive,
-    ReplayBlock,
     RootBlock,
     Seed,
     Share,
@@ -354,11 +353,6 @@ class EpisodesBlock(Block):
         return bool(self.tools or self.environment)
 
 
-class RaftReplayBlock(ReplayBlock):
-    own_answers: bool = False
-    """Without `file`, the starting model answers up to 120 built-in tasks, and its right answers are replayed."""
-
-
 class EvaluationBlock(Block):
     prompts: str | dict[str, str] | None = None
     """Held-out tasks: a file, or a mapping of set names to files. A set named `validation` selects the checkpoint; all
@@ -382,9 +376,10 @@ class EvaluationBlock(Block):
     functions: Positive | None = None
     """Splits mined tasks as `data split --functions` does: the test set is spread over up to this many functions, and
     no task is held out whose answer a training prompt shows."""
-    forgetting: bool = False
-    """Measures the starting model and the selected checkpoint on up to 40 built-in general tasks. An adapter that has
-    lost that skill is tried at 75% and 50% of its strength (docs/guides/training.md#replay)."""
+    forgetting: bool | Literal["auto"] = "auto"
+    """Measures general skill before and after training, on up to 80 built-in tasks. If the selected checkpoint has
+    clearly lost it, a healthier one that is as good in validation is delivered (docs/guides/training.md#replay).
+    auto: on if the run trains on references of code tasks."""
 
 
 class RaftEarlyStoppingBlock(Block):
@@ -448,7 +443,6 @@ class RaftConfig(RootBlock):
     raft: RaftBlock = RaftBlock()
     generation: GenerationBlock = GenerationBlock()
     training: TrainingBlock = TrainingBlock()
-    replay: RaftReplayBlock = RaftReplayBlock()
     hardware: HardwareBlock = HardwareBlock()
     verifier: VerifierBlock = VerifierBlock()
     episodes: EpisodesBlock = EpisodesBlock()

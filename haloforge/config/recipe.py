@@ -54,5 +54,8 @@ KEYS = (
     "training.refining_rate",
     "raft.refine",
     "raft.lr_decay",
+    "replay.own_answers",
+    "replay.share",
+    "evaluation.forgetting",
 )
 """The settings that a control run inherits from the real run."""

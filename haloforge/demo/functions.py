@@ -2,7 +2,8 @@
 
 Similar task kinds form a family, and each family is either trained on or held out as a whole, so no held-out task has a
 near-duplicate in training. Expected results are computed with the kind's own solution.
-The kinds are in function_kinds.py; those of the demo's tiny model are in kinds.py.
+The kinds are in function_kinds.py; those of the demo's tiny model are in kinds.py. `replay.jsonl` has no kinds: it
+is the part of data/general.py that is replayed.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from typing import Any
 
 from haloforge.core.files import format_json_line, write_shared_folder
 from haloforge.core.records import Task
-from haloforge.demo.function_kinds import HELD_OUT_KINDS, REPLAY_KINDS, TRAINED_KINDS, Kind
+from haloforge.data.general import list_replay_tasks
+from haloforge.demo.function_kinds import HELD_OUT_KINDS, TRAINED_KINDS, Kind
 from haloforge.engine.seeds import derive_seed
 from haloforge.judge.api.tasks import format_prompt_row
 
@@ -64,10 +66,6 @@ ARGUMENT_DRAWS: dict[str, Callable[[random.Random], Any]] = {
 def make_tasks(held_out: bool) -> list[Task]:
     """Return the training tasks or the held-out tasks. The result is deterministic."""
     return _expand(HELD_OUT_KINDS if held_out else TRAINED_KINDS)
-
-
-def make_replay_tasks() -> list[Task]:
-    return _expand(Kind(head.partition("(")[0], head, what, answer) for head, what, answer in REPLAY_KINDS)
 
 
 def _expand(kinds: Iterable[Kind]) -> list[Task]:
@@ -137,7 +135,7 @@ def find_builtin_file(name: str, home: Path) -> Path:
     """Return the path for `builtin:functions/…`, writing the files on first use. An unknown name's path is missing."""
     basename = name.removeprefix(FUNCTIONS_PREFIX)
     if basename == REPLAY_FILE:  # a separate folder, so that the digest in the other files' path is unchanged
-        sets = {REPLAY_FILE: make_replay_tasks()}
+        sets = {REPLAY_FILE: list_replay_tasks()}
     else:
         sets = {TRAIN_FILE: make_tasks(held_out=False), HELD_OUT_FILE: make_tasks(held_out=True)}
 

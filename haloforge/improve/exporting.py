@@ -22,7 +22,7 @@ from haloforge.improve.steps import EXPORT_STEP, allow_failure
 from haloforge.jobs.preparation.start import find_start
 from haloforge.judge.api.importers import narrow_to_own_rows
 from haloforge.progress.terminal import show
-from haloforge.run.folders.run import VALIDATION_FILES, RunFolder
+from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import Checkpoint
 
 log = logging.getLogger("haloforge")
@@ -70,11 +70,11 @@ def _choose_quantisation(job: Job, choice: Choice) -> dict[str, Any]:
 
     run = RunFolder.read(job.folder.run)
 
-    def read_rate(checkpoint: Checkpoint, percent: int = 100) -> float | None:
-        rows = RolloutRows(*run.checkpoint_rows(VALIDATION_FILES, checkpoint, percent))
+    def read_rate(checkpoint: Checkpoint) -> float | None:
+        rows = RolloutRows(*run.validation_rows(checkpoint))
         verified = rows.select([f"{checkpoint.cycle}/eval/{id_}/0" for id_ in tasks])
         scores = [get_score(judged, tasks[judged.sample.prompt_id]) for judged in verified]
         return fmean(scores) if len(scores) == len(tasks) else None
 
-    rates = {"baseline": read_rate(Checkpoint(0)), "reference": read_rate(run.best, choice.percent)}
+    rates = {"baseline": read_rate(Checkpoint(0)), "reference": read_rate(run.best._replace(percent=choice.percent))}
     return {"quantize": SMALLEST, "deadline": job.deadline, **rates}

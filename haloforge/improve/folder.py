@@ -28,14 +28,12 @@ REQUEST_FILE = "request.json"
 
 
 class Measurement(StrEnum):
-    """A measurement, named as its result file. The first four use the test tasks."""
+    """A measurement on the test tasks, named as its result file."""
 
     START = "before"
     FEW_SHOT = "few-shot"
     TRAINED = "after"
     SCALED = "scaled"
-    GENERAL_START = "ordinary-before"
-    GENERAL_END = "ordinary-after"
 
     @property
     def step(self) -> str:

@@ -37,10 +37,8 @@ class Job:
     @property
     def training_deadline(self) -> Deadline:
         """When the run must end, so that the other measurements and the export still fit."""
-        # Those are the trained model's general tasks, the few-shot baseline, and about one exported file.
-        general_s = self.steps.get_seconds(Measurement.GENERAL_START.step)
-        test_s = self.steps.get_seconds(Measurement.START.step) or general_s  # unknown if the run tests by itself
-        reserved_s = 3 * general_s + 2 * test_s
+        # Those are the few-shot baseline, and about one exported file.
+        reserved_s = 2 * self.steps.get_seconds(Measurement.START.step)  # unknown if the run tests by itself
         return Deadline(self.deadline.at - max(reserved_s, RESERVED_SHARE * self.duration_s))
 
     def add_slack(self, deadline: Deadline | None = None) -> Deadline:

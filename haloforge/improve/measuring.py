@@ -9,7 +9,6 @@ import shutil
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import islice
 from pathlib import Path
 
 from haloforge.benchmark import job as benchmarks
@@ -25,45 +24,29 @@ from haloforge.core.errors import HaloforgeError
 from haloforge.core.files import format_json_line, write_text
 from haloforge.core.paths import format_path
 from haloforge.core.records import Task
-from haloforge.data import prepare
-from haloforge.data.grouping import name_groups, take_with_groups
+from haloforge.data.grouping import take_with_groups
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.improve.folder import Choice, ImproveFolder, Measurement
 from haloforge.improve.job import Job
 from haloforge.improve.steps import allow_failure
-from haloforge.jobs.preparation.general import with_builtin_verifier
-from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks, read_tasks_for
+from haloforge.jobs.preparation.tasks import make_bad_rows, read_tasks_for
 from haloforge.judge.api.importers import narrow_to_own_rows
 from haloforge.judge.api.provenance import digest_verifier_code
 from haloforge.judge.api.tasks import get_kind
 from haloforge.progress.terminal import show, summarise_error
-from haloforge.run.folders.run import EVALUATION_FILES, RunFolder
+from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import Checkpoint, get_provenance
 
-HUMANEVAL = "humaneval"
-"""The general tasks that the summary reports. They play no part in choosing a model."""
-BUILTIN = "builtin:functions/heldout.jsonl"
-"""Takes the place of HumanEval if that cannot be downloaded."""
-MIN_GENERAL_TASKS = 8
-MAX_GENERAL_TASKS = 40
-GENERAL_TASKS_PER_HOUR = 20
 REPORT_STEP = "report"
 
 
 def measure_before(job: Job) -> None:
-    """Measure the starting model on what the run does not."""
+    """Test the starting model, unless the run does."""
     if not job.folder.has_run_begun:  # the model's files may have changed; a benchmark notices that, or resumes
         job.steps.forget(Measurement.START.step)
-        job.steps.forget(Measurement.GENERAL_START.step)
 
     if not job.folder.is_split_by_run(job.config):
         _measure(job, Measurement.START, _read_test_tasks, _find_base(job))
-
-    count = max(MIN_GENERAL_TASKS, min(MAX_GENERAL_TASKS, round(GENERAL_TASKS_PER_HOUR * job.duration_s / 3600)))
-    for read in (_read_humaneval, _read_builtin_tasks):  # the second is needed only if the first fails
-        if not job.steps.is_done(Measurement.GENERAL_START.step):
-            with allow_failure():
-                _measure(job, Measurement.GENERAL_START, partial(read, count), _find_base(job))
 
 
 def measure_after(job: Job, choice: Choice) -> None:
@@ -76,19 +59,11 @@ def measure_after(job: Job, choice: Choice) -> None:
     _test(job, Measurement.START, _find_base(job), Checkpoint(0))
     with allow_failure():
         if reported == Measurement.SCALED and model:
-            _test(job, reported, model, run.best, choice.percent)
-    with allow_failure():
-        if run.best.cycle:
+            _test(job, reported, model, run.best._replace(percent=choice.percent))
+        elif run.best.cycle:
             _test(job, Measurement.TRAINED, str(folder.run), run.best)
         elif model or run.list_models():  # where no checkpoint was better, the last one shows how far off it was
             _measure(job, Measurement.TRAINED, _read_test_tasks, model or str(run.list_models()[-1]))
-
-    if model and (start := read_stored(job.folder, Measurement.GENERAL_START)):
-        read = _read_humaneval if start["benchmark"] == HUMANEVAL else _read_builtin_tasks
-        same_tasks = partial(read, start.get("tasks_given") or len(start["problems"]))
-        with allow_failure():
-            _measure(job, Measurement.GENERAL_START, same_tasks, _find_base(job))  # if the judge has changed
-            _measure(job, Measurement.GENERAL_END, same_tasks, model)
 
     if read_stored(folder, reported):
         _write_report(job, (Measurement.START, reported))
@@ -96,7 +71,8 @@ def measure_after(job: Job, choice: Choice) -> None:
 
 def measure_few_shot(job: Job) -> None:
     """Measure the starting model with solved examples in its prompts, if there are any and time is left."""
-    has_time = job.deadline.seconds_left > job.steps.get_seconds(Measurement.GENERAL_START.step)
+    run_test_s = RunFolder.read(job.folder.run).cycle(0).get("seconds", {}).get("evaluate", 0.0)
+    has_time = job.deadline.seconds_left > (job.steps.get_seconds(Measurement.START.step) or run_test_s)
     if has_time and any(task.reference for task in read_part(job.config, job.folder.train).values()):
         with allow_failure():  # the examples may not fit into the model's context
             _measure(job, Measurement.FEW_SHOT, _read_few_shot_tasks, _find_base(job))
@@ -137,7 +113,7 @@ def _write_report(job: Job, names: Sequence[Measurement]) -> None:
 # ── from the run's answers ──────────────────────────────────────────────────────────────────────────────────────
 
 
-def _test(job: Job, name: Measurement, model: str, checkpoint: Checkpoint, percent: int = 100) -> None:
+def _test(job: Job, name: Measurement, model: str, checkpoint: Checkpoint) -> None:
     """Write a model's result on the test tasks: from the run's answers if it has them all, or else by a benchmark."""
     folder = job.folder
     if not folder.is_split_by_run(job.config) or job.steps.is_done(name.step):
@@ -145,7 +121,7 @@ def _test(job: Job, name: Measurement, model: str, checkpoint: Checkpoint, perce
 
     run = RunFolder.read(folder.run)
     tasks = read_part(job.config, folder.held_out)
-    files = run.checkpoint_rows(EVALUATION_FILES, checkpoint, percent)
+    files = run.evaluation_rows(checkpoint)
     verified = RolloutRows(*files).select([f"{checkpoint.cycle}/eval/{id_}/0" for id_ in tasks])
     if len(verified) < len(tasks):
         return None if read_stored(job.folder, name) else _measure(job, name, _read_test_tasks, model)
@@ -207,13 +183,3 @@ def _read_test_tasks(folder: ImproveFolder, config: RaftConfig, output: Path) ->
 def _read_few_shot_tasks(folder: ImproveFolder, config: RaftConfig, output: Path) -> Benchmark:
     benchmark = _read_test_tasks(folder, config, output)
     return replace(benchmark, tasks=add_examples(benchmark.tasks, read_part(config, folder.train).values()))
-
-
-def _read_humaneval(count: int, _: ImproveFolder, config: RaftConfig, output: Path) -> Benchmark:
-    tasks = {task.id: task for task in islice(prepare.tasks(HUMANEVAL, "test", None), count)}
-    return Benchmark(with_builtin_verifier(config), HUMANEVAL, tasks, output, samples=0, groups=name_groups(tasks))
-
-
-def _read_builtin_tasks(count: int, _: ImproveFolder, config: RaftConfig, output: Path) -> Benchmark:
-    tasks, groups = take_with_groups(read_tasks(BUILTIN).values(), count)
-    return Benchmark(with_builtin_verifier(config), Path(BUILTIN).stem, tasks, output, samples=0, groups=groups)

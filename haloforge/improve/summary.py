@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
 from haloforge import migrations
-from haloforge.benchmark.comparing import compare_greedy, format_counts
+from haloforge.benchmark.comparing import compare_greedy
 from haloforge.benchmark.results import Result, count_solved, list_kinds
 from haloforge.core.paths import format_path
 from haloforge.export.gguf import SMALLEST
@@ -21,10 +21,9 @@ from haloforge.judge.api.importers import read_prompts
 from haloforge.model.metadata import read_json_object
 from haloforge.progress.columns import format_columns
 from haloforge.run.folders.run import RunFolder
+from haloforge.run.reports.general_skill import describe_kept_skill
 from haloforge.run.reports.report import describe_references
 
-NOTICEABLE_REGRESSION = 3
-"""Warn if this many general tasks are lost. On a few dozen tasks, a significance test would miss most regressions."""
 STAGE_TITLES = {
     Measurement.START: "before",
     Measurement.FEW_SHOT: "few-shot",
@@ -43,10 +42,12 @@ def summarise(folder: ImproveFolder, choice: Choice, failures: Mapping[str, str]
     before = results[Measurement.START]
     after = results.get(reported)
     verdict = describe_gain(before, after) if after else "No trained model was measured."
+    general = describe_general_skill(folder, choice)
+    if choice.regression and choice.percent == 100:  # a gain is not reported without this loss beside it
+        verdict += f" {general}"
+        general = ""
 
-    sentences = [describe_training(folder), describe_regressions(choice)]
-    if Measurement.GENERAL_END in results:
-        sentences.append(describe_general_code(results[Measurement.GENERAL_START], results[Measurement.GENERAL_END]))
+    sentences = [describe_training(folder), general]
     if folder.report.exists() and after:
         sentences.append(f"The answers that were won and lost are in {format_path(folder.report)}.")
     sentences += [f"The step {name!r} failed: {reason.rstrip('.')}." for name, reason in failures.items()]
@@ -90,10 +91,12 @@ def _count_solved_among(result: Result, ids: Collection[str]) -> int:
     return sum(bool(problem["greedy"]) for id_, problem in result["problems"].items() if id_ in ids)
 
 
-def describe_regressions(choice: Choice) -> str:
-    scaled = f", so the adapter is scaled to {choice.percent}%" if choice.percent < 100 else ""
-    losses = choice.regression
-    return f"Training caused a regression on general coding tasks ({losses}){scaled}." if losses else ""
+def describe_general_skill(folder: ImproveFolder, choice: Choice) -> str:
+    if choice.regression:
+        scaled = f", so the adapter is scaled to {choice.percent}%" if choice.percent < 100 else ""
+        return f"Training caused a regression on general coding tasks ({choice.regression}){scaled}."
+    kept = describe_kept_skill(RunFolder.read(folder.run).statistics)
+    return kept and f"{kept}."
 
 
 def describe_training(folder: ImproveFolder) -> str:
@@ -103,18 +106,6 @@ def describe_training(folder: ImproveFolder) -> str:
         ending = " before RAFT" if run.best.cycle else ", and RAFT added nothing"
         return f"The model was fine-tuned on reference solutions{ending}."
     return f"{describe_references(run.statistics).capitalize()}." if run.list_models() else ""
-
-
-def describe_general_code(before: Result, after: Result) -> str:
-    comparison = compare_greedy(before, after)
-    if comparison is None:
-        return ""
-
-    name = "HumanEval tasks" if before["benchmark"] == "humaneval" else "built-in tasks (HumanEval was unavailable)"
-    counts = f"{format_counts(comparison)} {name}."
-    if comparison.net_losses >= NOTICEABLE_REGRESSION:
-        return f"Warning: the model got worse at general coding, {counts}"
-    return f"General coding: {counts} So few tasks can miss a regression of ten points."
 
 
 def describe_file(export: Path) -> str:

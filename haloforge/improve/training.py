@@ -22,12 +22,12 @@ from haloforge.judge.api.importers import read_prompts, write_prompts
 from haloforge.progress.listeners import format_duration
 from haloforge.progress.terminal import show
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.statistics import GeneralSkill, find_checkpoint_entry, get_provenance
+from haloforge.run.folders.statistics import get_provenance
 from haloforge.run.loop.forecast import forecast
-from haloforge.run.loop.forgetting import format_skill
 from haloforge.run.loop.raft import close_without_training, run_raft
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.provenance import find_changed_scoring
+from haloforge.run.reports.general_skill import find_skill, format_skill
 
 log = logging.getLogger("haloforge")
 
@@ -134,12 +134,12 @@ def choose_model(job: Job) -> Choice:
     run = RunFolder.read(folder.run)
     if not folder.is_split_by_run(job.config):
         _record_test_tasks(folder, run)
-    if stored and stored.checkpoint == list(run.best) and not _read_skill(run):
+    if stored and stored.checkpoint == _name_best(run) and not find_skill(run.statistics):
         return stored  # the run knows nothing that could change it
 
     choice = _read_choice(job, run)
     if stored and choice != stored:
-        for name in (Measurement.TRAINED, Measurement.SCALED, Measurement.GENERAL_END):
+        for name in (Measurement.TRAINED, Measurement.SCALED):
             discard_result(job, name)
         job.steps.forget(EXPORT_STEP)
     write_text(folder.choice, format_json(asdict(choice), indent=1) + "\n")
@@ -151,7 +151,7 @@ def _needs_closing(job: Job, stored: Choice | None) -> bool:
     run = RunFolder.read(job.folder.run)
     if not run.list_models():
         return False
-    if stored is None or stored.checkpoint != list(run.best):
+    if stored is None or stored.checkpoint != _name_best(run):
         return run.statistics["run"]["is_open"] or bool(run.best.cycle and _lacks_check(job, run))
     if not job.folder.is_split_by_run(job.config):
         return False
@@ -159,30 +159,25 @@ def _needs_closing(job: Job, stored: Choice | None) -> bool:
 
 
 def _lacks_check(job: Job, run: RunFolder) -> bool:
-    return job.config.evaluation.forgetting and "general_tasks" not in run.statistics["run"]
+    return job.config.evaluation.forgetting is True and "general" not in run.statistics["run"]
 
 
 def _close_run(folder: ImproveFolder, deadline: Deadline) -> None:
     raft.run_job(raft.resolve_config(str(folder.settings), {}), deadline=deadline, loop=close_without_training)
 
 
-def _read_skill(run: RunFolder) -> GeneralSkill | None:
-    entry = find_checkpoint_entry(run.statistics, run.best)
-    return entry.get("general") if entry else None
+def _name_best(run: RunFolder) -> list[int | None]:
+    return [run.best.cycle, run.best.update]
 
 
 def _read_choice(job: Job, run: RunFolder) -> Choice:
-    """Take the run's model, or its weaker adapter if it has forgotten. Without that check it is taken as it is."""
-    checkpoint = list(run.best)
-    skill = _read_skill(run)
+    """Take the run's model, unless it has clearly lost general skill. The run has looked for one that has not."""
+    skill = find_skill(run.statistics)
     if not run.best.cycle:
-        return Choice(checkpoint, _find_fine_tuned(job))
-    if not (skill and skill["has_forgotten"]):
-        return Choice(checkpoint, run.path.name)
-
-    percent = skill.get("scaled_to")
-    model = str(run.scaled_model(percent).relative_to(job.folder.path)) if percent else None
-    return Choice(checkpoint, model, percent or 100, format_skill(skill))
+        return Choice(_name_best(run), _find_fine_tuned(job))
+    if skill and skill["has_forgotten"]:
+        return Choice(_name_best(run), regression=format_skill(skill))
+    return Choice(_name_best(run), run.path.name, run.best.percent)
 
 
 def _find_fine_tuned(job: Job) -> str | None:

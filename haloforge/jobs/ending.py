@@ -14,13 +14,14 @@ from haloforge.page.summary import judge_run
 from haloforge.progress.listeners import LOG_FILE, RESTART_NOTICE
 from haloforge.run.folders.run import TRAINING_FILES, RunFolder
 from haloforge.run.reports import advice, report
+from haloforge.run.reports.general_skill import describe_kept_skill
 from haloforge.run.reports.model_card import format_serve_command, name_model
 from haloforge.run.reports.status import format_continuation
 from haloforge.run.reports.tables import describe_calls
 
 
 def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> list[str]:
-    """List at most twelve lines. `state` is running, finished or stopped, and decides which commands are suggested."""
+    """List the closing lines. `state` is running, finished or stopped, and decides which commands are suggested."""
     statistics = run.statistics
     samples = SampleIndex(run.files)
     samples.tasks.read_excerpts(run.files)
@@ -30,6 +31,8 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
 
     # The verdict, and what happened during the run.
     lines = [f"{finding.word}: {finding.reason}"]
+    if skill := describe_kept_skill(statistics):
+        lines.append(skill)
     cause = None if state == "running" else _explain(run, config, finding, samples)
     if cause:
         lines.append(f"likely cause: {cause}")

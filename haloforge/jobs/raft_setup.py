@@ -19,10 +19,11 @@ from haloforge.actors.tools import start_tools
 from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.launch import read_launch
+from haloforge.data.grouping import write_question
 from haloforge.evaluation.grading import open_local_grader
 from haloforge.evaluation.verifier_settings import open_run_cache
 from haloforge.generators.token_episodes import EpisodeGenerator
-from haloforge.jobs.preparation.general import choose_general_tasks, with_builtin_verifier
+from haloforge.jobs.preparation.general import are_mostly_code, choose_general_tasks, with_builtin_verifier
 from haloforge.jobs.preparation.prepared_run import PreparedRun
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch
@@ -30,6 +31,7 @@ from haloforge.progress.listeners import ProgressFile
 from haloforge.progress.stages import Stage
 from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders.run import RunFolder
+from haloforge.run.loop.forgetting import GeneralTasks
 from haloforge.run.loop.remeasuring import keep_provenance
 from haloforge.run.loop.run import RaftRun
 from haloforge.run.loop.update_planning import decide_update_size, keep_update_size
@@ -86,8 +88,9 @@ async def set_up_run(
 
         # Plan the cluster, and resolve the settings that depend on the plan.
         assert prepared.first_prompt is not None
-        general = choose_general_tasks(config, prepared.start.base_dir, prepared.every_task)
-        longest_prompt_tokens = max(prepared.first_prompt.longest_tokens, general.longest_prompt_tokens)
+        general = _choose_general_tasks(config, prepared)
+        general_prompt_tokens = general.longest_tokens - config.generation.max_new_tokens
+        longest_prompt_tokens = max(prepared.first_prompt.longest_tokens, general_prompt_tokens)
         sizes = prepared.first_prompt.sizes
         plan = await plan_cluster(
             cluster, config, prepared.start.base_dir, prepared.every_task, longest_prompt_tokens, sizes
@@ -156,6 +159,12 @@ async def set_up_run(
         sheet.book_remainder(None)
         yield run
         sheet.book_remainder("stop")
+
+
+def _choose_general_tasks(config: RaftConfig, prepared: PreparedRun) -> GeneralTasks:
+    reference_ids = prepared.references.texts if prepared.references else ()
+    is_code = are_mostly_code(prepared.training[id_] for id_ in reference_ids)
+    return choose_general_tasks(config, prepared.start.base_dir, map(write_question, prepared.every_task), is_code)
 
 
 def _record_identity(

@@ -80,9 +80,9 @@ def _upgrade_settings(request: Record, files: Files, steps: Record, has_run: boo
     _set_default(settings, "generation", "project_form", "quoted")  # as the starting model was measured
     _set_default(settings, "raft", "num_cycles", None)  # the first releases gave the run a number of their own
     _set_default(settings, "evaluation", "forgetting", True)
-    if not has_run and "measure replay" not in steps:
-        _set_default(settings, "replay", "own_answers", True)
-    elif not has_run and files.read("replay.jsonl"):
+    has_collected_replay = "measure replay" in steps
+    _set_default(settings, "replay", "own_answers", not (has_run or has_collected_replay))
+    if has_collected_replay and not has_run and files.read("replay.jsonl"):
         _set_default(settings, "replay", "file", settings["output_dir"].removesuffix("run") + "replay.jsonl")
     files.write(SETTINGS_FILE, format_yaml(settings))
 

@@ -77,6 +77,7 @@ def read_config(files: Files) -> Record:
 def _upgrade_settings(stored: Record) -> Record:
     settings = upgrade_stored_settings(stored)
     settings.setdefault("generation", {}).setdefault("project_form", "quoted")  # the only form up to 0.2
+    settings.setdefault("replay", {}).setdefault("own_answers", False)
     return settings
 
 

@@ -21,6 +21,7 @@ from haloforge.stats.comparison import compare_outcomes
 from haloforge.stats.outcomes import Outcome, make_outcomes
 
 BETTER = "Better"
+BETTER_AT_A_COST = "Better here, but worse in general"
 WORSE = "Worse"
 TOO_EARLY = "Too early to say"
 NOT_MEASURED = "Not measured"

@@ -25,8 +25,9 @@ from haloforge.run.reports.skip_reasons import SKIP_REASONS
 
 MAX_SAMPLES = 1_000_000
 """The number of samples at which reading a run stops, because the browser holds a row for each."""
-_VERDICTS_FILE = re.compile(r"cycle_(\d+)_(eval_)?verified(?:_at_(\d+))?\.jsonl")
-"""Matches verdict files such as cycle_3_eval_verified_at_12.jsonl. Groups: cycle, held-out marker, update."""
+_VERDICTS_FILE = re.compile(r"cycle_(\d+)_(eval_)?verified(?:_at_(\d+))?(?:_scaled_(\d+))?\.jsonl")
+"""Matches verdict files such as cycle_3_eval_verified_at_12.jsonl. Groups: cycle, held-out marker, update,
+strength of the adapter."""
 
 
 class SampleRow(NamedTuple):
@@ -62,6 +63,7 @@ class _Sheet:
     held_out: bool
     update: int
     """0: the cycle's end."""
+    percent: int
     samples: FollowedFile
     verdicts: FollowedFile
     stamps: tuple[Stamp, Stamp] = (None, None)
@@ -114,7 +116,7 @@ class SampleIndex:
         """The numbers of the samples that the user's own reward has declined to judge."""
         self.tasks = TaskIndex()
         self._files = files
-        self._sheets: dict[tuple[int, bool, int], _Sheet] = {}
+        self._sheets: dict[tuple[int, bool, int, int], _Sheet] = {}
         self._places: list[tuple[FollowedFile, int]] = []
         self._rewards: dict[tuple[int, int], list[float]] = {}
         """The rewards so far, by the task's number and the cycle."""
@@ -135,8 +137,8 @@ class SampleIndex:
             match = _VERDICTS_FILE.fullmatch(name)
             if not match:
                 continue
-            cycle, held_out, update = match.groups()
-            key = (int(cycle), bool(held_out), int(update or 0))
+            cycle, held_out, update, percent = match.groups()
+            key = (int(cycle), bool(held_out), int(update or 0), int(percent or 100))
             if key not in self._sheets:
                 samples = FollowedFile(self._files, name.replace("verified", "samples"))
                 self._sheets[key] = _Sheet(*key, samples, FollowedFile(self._files, name))
@@ -163,7 +165,7 @@ class SampleIndex:
     def find_greedy(self, checkpoint: Checkpoint) -> dict[tuple[str, int], int]:
         """Map each held-out task's (id, checksum) to the number of its greedy zero-shot answer, once verified."""
         greedy = {}
-        if sheet := self._sheets.get((checkpoint.cycle, True, checkpoint.update or 0)):
+        if sheet := self._sheets.get((checkpoint.cycle, True, checkpoint.update or 0, checkpoint.percent)):
             self._read(sheet)
             for number in sheet.numbers:
                 row = self.rows[number]
@@ -220,6 +222,7 @@ class SampleIndex:
             few_shot = bool(row.get("bare_prompt_token_ids"))
             cut_off = row["finish_reason"] not in ("stop", TOO_MANY_CALLS, ENVIRONMENT_LOST)
             name = row["id"].rpartition("/")[2] + (f" after update {sheet.update}" if sheet.update else "")
+            name += f" at {sheet.percent}% strength" if sheet.percent < 100 else ""
             sheet.by_id[row["id"]] = (number, name, row["temperature"], few_shot, cut_off)
             yield row["id"]
 

@@ -10,7 +10,16 @@ from haloforge.config import RaftConfig, find_changed_values
 from haloforge.core.secrecy import select_shown_settings
 from haloforge.core.strict_yaml import format_yaml
 from haloforge.page import curves
-from haloforge.page.findings import NO_GAIN, NOT_MEASURED, TOO_EARLY, Finding, Side, compare_sides
+from haloforge.page.findings import (
+    BETTER,
+    BETTER_AT_A_COST,
+    NO_GAIN,
+    NOT_MEASURED,
+    TOO_EARLY,
+    Finding,
+    Side,
+    compare_sides,
+)
 from haloforge.page.samples import SampleIndex
 from haloforge.page.tasks import name_group
 from haloforge.run.folders.statistics import (
@@ -24,6 +33,7 @@ from haloforge.run.folders.statistics import (
     has_reward_function,
     is_scoring_again,
 )
+from haloforge.run.reports.general_skill import describe_kept_skill, describe_loss, is_check_pending
 from haloforge.run.reports.report import describe_references, describe_reward_changes, describe_start
 from haloforge.run.reports.tables import note_unscored
 from haloforge.run.reports.wording import word_validation
@@ -73,10 +83,20 @@ def _list_criteria(statistics: Statistics) -> set[str]:
 
 def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | None = None) -> Finding:
     """Compare the selected model with the starting model: on the given set, or else on the test sets."""
-    finding = _compare_with_start(statistics, samples, held_out_set)
+    finding = _add_general_skill(_compare_with_start(statistics, samples, held_out_set), statistics)
     start = describe_start(statistics["run"])
     has_compared = finding.sides or finding.word == NO_GAIN
     return replace(finding, reason=f"{finding.reason} {start}") if start and has_compared else finding
+
+
+def _add_general_skill(finding: Finding, statistics: Statistics) -> Finding:
+    """Put a clear loss of general skill into the verdict itself, so that nobody reads of the gain alone."""
+    if loss := describe_loss(statistics):
+        word = BETTER_AT_A_COST if finding.word == BETTER else finding.word
+        return replace(finding, word=word, reason=f"{finding.reason} {loss}")
+    if finding.word == BETTER and is_check_pending(statistics):
+        return replace(finding, reason=f"{finding.reason} Its general skill is not measured yet.")
+    return finding
 
 
 def _compare_with_start(statistics: Statistics, samples: SampleIndex, held_out_set: str | None) -> Finding:
@@ -170,6 +190,9 @@ def _list_notes(statistics: Statistics) -> Iterator[str]:
     trained_on_references = any("references" in entry for entry in statistics["cycles"])
     if trained_on_references and statistics["best_cycle"] is not None:
         yield f"{describe_references(statistics).capitalize()}."
+
+    if skill := describe_kept_skill(statistics):
+        yield f"{skill}."
 
     for change in describe_reward_changes(statistics):
         yield f"{change.capitalize()}."

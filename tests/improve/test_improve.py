@@ -42,14 +42,14 @@ def test_a_command_that_failed_before_it_trained_resumes_and_reports_the_runs_ow
     fake.fails = set()
     summary = fake.improve()
     assert summary.startswith("0 of 10 held-out tasks before, 10 now (10 won, 0 lost): better, and statistically")
-    assert "General coding: 20 → 20 of 40 built-in tasks" in summary
+    assert "General skill: 80 → 80 of 80 general Python tasks, no clear loss." in summary
     assert "the Q8_0 file solves 48% of the validation tasks.\n" in summary
     assert summary.endswith("Night/export'/Modelfile && ollama run my-night")
     assert re.search("10 won, 0 lost.*good 0", (fake.folder / "report.html").read_text(), re.S)
     assert [*map(len, read_parts(fake.folder))] == [22, 8, 10]
 
     assert fake.improve() == summary
-    assert fake.called == ["ordinary-before", "run", "ordinary-before", "run", "ordinary-after", "export"]
+    assert fake.called == ["run", "run", "export"]
     with pytest.raises(BadInput, match="begun with another seed"):
         fake.improve(seed=5)
 
@@ -57,13 +57,13 @@ def test_a_command_that_failed_before_it_trained_resumes_and_reports_the_runs_ow
 def test_a_crash_in_training_ends_with_the_best_model_so_far_and_a_moved_folder_retries_it(fake):
     fake.crashes_in_cycle = 2
     assert re.search("10 now .*\nThe step 'train' failed: killed.\n.* ollama run", fake.improve(), re.S)
-    assert fake.called == ["ordinary-before", "run", "run", "ordinary-after", "export"]
+    assert fake.called == ["run", "run", "export"]
     sampled = {request.id for request in fake.requests if request.cycle < 2}
 
     fake.folder = fake.folder.rename(fake.folder.with_name("moved"))
     fake.crashes_in_cycle, fake.called, fake.requests = None, [], []
     assert "failed" not in fake.improve()
-    assert fake.called == ["run", "ordinary-after", "export"], "the model is another, so it is exported again"
+    assert fake.called == ["run", "export"], "the model is another, so it is exported again"
     assert sampled.isdisjoint(request.id for request in fake.requests)
 
 
@@ -79,28 +79,32 @@ def test_the_last_cycle_is_measured_again_after_more_training_without_a_gain(fak
 
 
 def test_each_export_that_fails_gives_way_to_a_simpler_one_and_only_the_export_is_retried(fake):
-    fake.fails = {"export", "ordinary-after"}
-    ending = "ordinary-after' failed: out of memory.\nThe step 'export' failed: out of memory.\nThe best model is in"
+    fake.fails = {"export"}
+    ending = "The step 'export' failed: out of memory.\nThe best model is in"
     with pytest.raises(RunStopped, match=f"(?s)10 now .*{ending} .*/run;"):
         fake.improve()
 
     fake.fails, fake.called = {"gguf"}, []
     assert "The exported model was not measured.\nTo use the model: vllm serve" in fake.improve()
-    assert fake.called == ["ordinary-after", "export", "export", "export"]
+    assert fake.called == ["export", "export", "export"]
 
 
 def test_a_model_that_has_forgotten_is_exported_at_the_strength_that_keeps_skill_and_gain(fake, monkeypatch):
     monkeypatch.setattr(exporting, "MIN_QUANTISATION_TASKS", 8)
     fake.forgets_above = 5
     summary = fake.improve()
-    assert re.search(r"trained +scaled\n.*\(40 → 0 of 40\), so the adapter is scaled to 50%", summary, re.S)
+    assert re.search(r"before +scaled\n.*80 → 80 of 80.* passed over, because it solves only 0", summary, re.S)
     assert "(F16: 50%), and is the smallest that keeps the gain" in summary
-    assert [fake.exported[key] for key in ("model", "baseline", "reference")] == ["scaled_50", 0, 1]
+    assert [fake.exported[key] for key in ("model", "baseline", "reference")] == ["run", 0, 1]
+    assert (fake.folder / "run/final_model").resolve().name == "scaled_50_of_cycle_2_final"
 
 
 @pytest.mark.parametrize(
     ("change", "words"),
-    [({"forgets_above": 0}, "No model gained without a regression"), ({"learns": False}, "That is the last cycle")],
+    [
+        ({"forgets_above": 0}, r"better, and .* regression on general coding tasks \(80 → 0(.|\n)*No model gained"),
+        ({"learns": False}, "That is the last cycle"),
+    ],
 )
 def test_nothing_is_exported_unless_a_model_is_better_and_keeps_its_skill(fake, change, words):
     vars(fake).update(change)

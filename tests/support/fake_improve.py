@@ -17,7 +17,6 @@ from haloforge.improve.folder import ImproveFolder
 from haloforge.improve.pipeline import improve
 from haloforge.improve.request import Request
 from haloforge.jobs import raft_setup
-from haloforge.jobs.preparation.general import choose_general_tasks
 from haloforge.run.loop.remeasuring import keep_provenance
 from haloforge.run.loop.run import RaftRun
 from tests.support.fake_runs import Scaling
@@ -117,7 +116,7 @@ class FakeImprove:
                 deadline=deadline,
                 references=prepared.references,
                 validation=prepared.validation,
-                general=choose_general_tasks(config, prepared.start.base_dir, prepared.every_task),
+                general=raft_setup._choose_general_tasks(config, prepared),
             )
 
     def measure(self, benchmark, model):

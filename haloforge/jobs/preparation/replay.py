@@ -52,6 +52,7 @@ def make_replay_examples(
             f"every row of replay.file {config.replay.file} is longer than the run's {max_tokens} tokens: use shorter "
             "ones, or raise generation.max_new_tokens"
         )
+    random.Random(config.seed).shuffle(examples)
     log.info("replay: %d answers, for %.0f%% of each update", len(examples), 100 * config.replay.share)
     return examples
 

@@ -28,6 +28,7 @@ EARLIER_VALUES = {
     "generation.project_form": "quoted",
     "generation.stop_repetition": False,
     "generation.tell_language": False,
+    "replay.own_answers": False,
 }
 """How runs behaved before each of these keys existed, where that differs from a later default."""
 DEMO_VALUES = {"raft.samples_per_prompt": 4, "training.learning_rate": 1e-3}
@@ -64,6 +65,7 @@ def upgrade_config(files: Files) -> Record:
         raise BadInput(f"{files.folder / CONFIG_FILE} is not the settings of a haloforge run; move it away")
 
     config = _upgrade_settings(stored)
+    config["evaluation"] = {"forgetting": False} | config.get("evaluation", {})  # an identity has no such block
     for name in filter(files.exists, (SPARE_CONFIG_FILE, CONFIG_FILE)):
         files.write(name, format_yaml(config))
     return _flatten(config)
@@ -145,7 +147,7 @@ def _recover_schedule(identity: Record) -> Record:
 def _recover_set_keys(config: Record) -> list[str]:
     """List the settings that the user must have set, of a release that stored only the whole config."""
     defaults = _read_defaults(config)
-    implied: dict[str, Any] = dict(EARLIER_VALUES)
+    implied: dict[str, Any] = EARLIER_VALUES | {"evaluation.forgetting": False}
     if config.get("evaluation.prompts"):
         implied["evaluation.holdout"] = FIRST_HOLDOUT
 

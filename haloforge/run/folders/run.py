@@ -201,8 +201,9 @@ class RunFolder(OutputFolder):
         return self.path / f"cycle_{cycle}_update_{update}"
 
     def locate(self, checkpoint: Checkpoint) -> Path:
-        cycle, update = checkpoint
-        return self.path / f"cycle_{cycle}_at_{update}" if update else self.final(cycle)
+        cycle, update, percent = checkpoint
+        model = self.path / f"cycle_{cycle}_at_{update}" if update else self.final(cycle)
+        return model.with_name(f"scaled_{percent}_of_{model.name}") if percent < 100 else model
 
     @property
     def best(self) -> Checkpoint:
@@ -216,15 +217,11 @@ class RunFolder(OutputFolder):
     def validation_rows(self, checkpoint: Checkpoint) -> list[RowFile]:
         return self.checkpoint_rows(VALIDATION_FILES, checkpoint)
 
-    def checkpoint_rows(self, kind: RolloutFiles, checkpoint: Checkpoint, percent: int = 100) -> list[RowFile]:
-        """The files of a checkpoint's samples and verdicts, with its adapter at this strength."""
+    def checkpoint_rows(self, kind: RolloutFiles, checkpoint: Checkpoint) -> list[RowFile]:
+        """The files of a checkpoint's samples and verdicts in one stage."""
         suffix = f"_at_{checkpoint.update}" if checkpoint.update else ""
-        suffix += f"_scaled_{percent}" if percent < 100 else ""
+        suffix += f"_scaled_{checkpoint.percent}" if checkpoint.percent < 100 else ""
         return [self.rows(checkpoint.cycle, name + suffix) for name in kind]
-
-    def scaled_model(self, percent: int) -> Path:
-        """The folder of the selected adapter at a lower strength, at which it has not forgotten."""
-        return self.path / f"scaled_{percent}"
 
     def list_models(self) -> list[Path]:
         """Return the model folder of each cycle that has one, in order. A deadline may have ended the last early."""

@@ -191,8 +191,20 @@ class GeneralSkill(TypedDict):
     before: int
     after: int
     has_forgotten: bool
-    scaled_to: NotRequired[int]
-    """The percentage of its strength at which the adapter keeps both that skill and its gain."""
+    """Whether the loss is significant."""
+
+
+class GeneralPlan(TypedDict):
+    """`run.general` in raft_statistics.json: how the run uses the built-in general tasks."""
+
+    max_tokens: int
+    """The limit of an answer."""
+    timed_answers: int
+    timed_s: float
+    """How long the starting model took for that many answers."""
+    check_tasks: NotRequired[int]
+    replay_tasks: NotRequired[int]
+    """How many tasks are answered for the check and for replay. Absent if there is none."""
 
 
 class CheckpointEntry(HeldOutFigures, total=False):
@@ -214,6 +226,12 @@ class CheckpointEntry(HeldOutFigures, total=False):
     intervals: dict[str, Interval | None]
     """The ends of the 95% intervals of `validation` and `gain`."""
     general: GeneralSkill
+    scaled: list[CheckpointEntry]
+    """The entries of its adapter at lower strengths, which are tried if it has forgotten."""
+    percent: int
+    """The strength, in such an entry."""
+    instead_of: Checkpoint
+    """The selected checkpoint in whose place it became `final_model`, because that one had forgotten."""
     clear_loss: str
     """Describes the regression from the best earlier checkpoint, if that was significant."""
     is_closing: bool
@@ -335,8 +353,7 @@ class RunRecord(TypedDict):
     # how it measures
     evaluated: dict[str, int]
     """By set, the number of its tasks that are evaluated, where a time limit has cut it."""
-    general_tasks: NotRequired[int | None]
-    """How many general tasks its time limit allows for the check of forgetting. None: all."""
+    general: NotRequired[GeneralPlan]
     interval: NotRequired[int]
     """The number of samples between two validations."""
     criterion: NotRequired[str]
@@ -356,6 +373,8 @@ class RunRecord(TypedDict):
     # how far it has come
     best_update: int | None
     """The update of `final_model`, if that is from within its cycle."""
+    best_percent: NotRequired[int]
+    """The strength of its adapter, if that is scaled down."""
     is_open: bool
     """Whether it has trained since it last tested its selected model."""
     broken_by: NotRequired[str]
@@ -383,10 +402,18 @@ class Checkpoint(NamedTuple):
     cycle: int
     update: int | None = None
     """The update after which the model was saved within its cycle. None: the cycle's end."""
+    percent: int = 100
+    """The strength of its adapter."""
+
+    @property
+    def unscaled(self) -> Checkpoint:
+        return Checkpoint(self.cycle, self.update)
 
     @property
     def moment(self) -> str:
         """When the model was saved, in words."""
+        if self.percent < 100:
+            return f"{self.unscaled.moment} at {self.percent}% strength"
         if self.update:
             return f"after update {self.update} of cycle {self.cycle}"
         return f"after cycle {self.cycle}" if self.cycle else "before training"
@@ -418,7 +445,7 @@ def make_statistics() -> Statistics:
 
 
 def get_checkpoint(entry: CheckpointEntry) -> Checkpoint:
-    return Checkpoint(entry["cycle"], entry["update"])
+    return Checkpoint(entry["cycle"], entry["update"], entry.get("percent", 100))
 
 
 def is_selectable(entry: CheckpointEntry) -> bool:
@@ -427,16 +454,21 @@ def is_selectable(entry: CheckpointEntry) -> bool:
 
 def get_best(statistics: Statistics) -> Checkpoint:
     """Return the selected checkpoint, which `final_model` links to."""
-    return Checkpoint(statistics["best_cycle"] or 0, statistics["run"]["best_update"])
+    run = statistics["run"]
+    return Checkpoint(statistics["best_cycle"] or 0, run["best_update"], run.get("best_percent", 100))
 
 
 def find_checkpoint_entry(statistics: Statistics, checkpoint: Checkpoint) -> CheckpointEntry | None:
-    return next((entry for entry in statistics["checkpoints"] if get_checkpoint(entry) == checkpoint), None)
+    for entry in statistics["checkpoints"]:
+        for version in (entry, *entry.get("scaled", ())):
+            if get_checkpoint(version) == checkpoint:
+                return version
+    return None
 
 
 def find_test_figures(statistics: Statistics, checkpoint: Checkpoint) -> HeldOutFigures:
     """Return the entry that has or will have a checkpoint's test figures. At a cycle's end, that is the cycle's."""
-    if checkpoint.update:
+    if checkpoint.update or checkpoint.percent < 100:
         return find_checkpoint_entry(statistics, checkpoint) or {}
     for entry in statistics["cycles"]:
         if entry["cycle"] == checkpoint.cycle:

@@ -63,9 +63,8 @@ class Answering:
         checkpoint: Checkpoint,
         requests: Sequence[SampleRequest],
         files: Sequence[RowFile],
-        scale: float | None = None,
     ) -> list[VerifiedSample]:
-        """Generate and verify the answers to these requests with the checkpoint's weights, multiplied by any `scale`.
+        """Generate and verify the answers to these requests with the checkpoint's weights.
 
         At the deadline, only the tasks before the first unfinished one are returned. Later tasks that did finish tend
         to have short answers, so they would bias the rate. Their samples stay on disk for a resumed run.
@@ -75,7 +74,7 @@ class Answering:
 
         start_time = time.monotonic()
         try:
-            async with keep_deadline(self.deadline), self.weights.pin_checkpoint(checkpoint, scale):
+            async with keep_deadline(self.deadline), self.weights.pin_checkpoint(checkpoint):
                 return await self._evaluate(tasks, requests, files, stage)
         except TimeIsUp:
             return _keep_finished_beginning(requests, files)

@@ -24,6 +24,7 @@ from haloforge.run.folders.statistics import (
     Checkpoint,
     CheckpointEntry,
     count_samples,
+    find_checkpoint_entry,
     get_checkpoint,
     has_reward_function,
 )
@@ -40,6 +41,7 @@ from haloforge.stats.comparison import compare_outcomes
 from haloforge.stats.interval import estimate_mean
 from haloforge.stats.outcomes import Outcome, make_outcomes
 from haloforge.stats.paired_gain import Scores, make_scores, number_groups
+from haloforge.trainer.scaling import is_scalable, scale_adapter
 
 log = logging.getLogger("haloforge")
 
@@ -144,7 +146,7 @@ class Checkpoints:
         """Mark the model that the previous command ended with, so that this command cannot lose it."""
         for entry in self._entries[1:]:
             entry.pop("is_delivered", None)
-            if get_checkpoint(entry) == self.folder.best:
+            if get_checkpoint(entry) == self.folder.best.unscaled:
                 entry["is_delivered"] = True
 
     def find_regression(self, samples: int) -> str | None:
@@ -222,6 +224,49 @@ class Checkpoints:
             distance = f"{-regression.mean:.3g}" if is_reward else f"{-100 * regression.mean:.0f} points"
             newest["clear_loss"] = f"validation is {distance} below the best checkpoint"
 
+    # ── in place of a selected checkpoint that has forgotten ────────────────────────────────────────────────────
+
+    def list_alternatives(self, selected: Checkpoint) -> list[Checkpoint]:
+        candidate = self._read_candidate(self._get_entry(selected))
+        return self._lineage.list_alternatives(candidate, is_scalable(self.folder.locate(selected)))
+
+    def provide(self, checkpoint: Checkpoint) -> None:
+        """Give a weaker adapter its weights and its entry. Any other checkpoint has both."""
+        if checkpoint.percent == 100:
+            return
+
+        weights = self.folder.locate(checkpoint)
+        if not weights.exists():
+            scale_adapter(self.folder.locate(checkpoint.unscaled), checkpoint.percent / 100, weights)
+        if not find_checkpoint_entry(self.folder.statistics, checkpoint):
+            original = self._get_entry(checkpoint.unscaled)
+            entry: CheckpointEntry = {
+                "cycle": checkpoint.cycle,
+                "update": checkpoint.update,
+                "percent": checkpoint.percent,
+                "samples": original["samples"],
+                "position": original["position"],
+            }
+            original.setdefault("scaled", []).append(entry)
+
+    async def is_as_good(self, checkpoint: Checkpoint, selected: Checkpoint) -> bool:
+        """Whether validation cannot tell a checkpoint from the selected one. Raises TimeIsUp."""
+        entry = self._get_entry(checkpoint)
+        if "validation" not in entry:
+            self._record_gain(entry, await self._score(entry))
+            self.folder.save()
+        return self._lineage.is_as_good(self._read_scores(checkpoint), self._read_scores(selected))
+
+    def deliver(self, checkpoint: Checkpoint, instead_of: Checkpoint) -> None:
+        """Make a checkpoint `final_model` until the next validation. That has no influence on further training."""
+        self._get_entry(checkpoint)["instead_of"] = instead_of
+        link_final_model(self.folder, checkpoint, self.answering.weights.start_adapter)
+
+    def _get_entry(self, checkpoint: Checkpoint) -> CheckpointEntry:
+        entry = find_checkpoint_entry(self.folder.statistics, checkpoint)
+        assert entry is not None
+        return entry
+
     # ── scores ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def score_again(self) -> None:
@@ -288,7 +333,7 @@ class Checkpoints:
             estimate = estimate_mean(outcomes.values())
             entry |= {"validation": estimate.mean, "intervals": {"validation": estimate.interval}}
             log.info("validation %s: greedy %.3f%s", checkpoint.moment, entry["validation"], note_unscored(unscored))
-            if not checkpoint.update:
+            if checkpoint == Checkpoint(checkpoint.cycle):
                 self.folder.cycle(checkpoint.cycle)["validation"] = entry["validation"]
         return scores
 

@@ -1,4 +1,4 @@
-"""The decisions of a run: when to validate, which checkpoint is the best, and when to roll back to it.
+"""The decisions of a run: when to validate, which checkpoint is the best, when to roll back, and which to deliver.
 
 This module does no I/O, so benchmarks/bench_night.py can test the same rules on thousands of simulated runs.
 checkpoints.py carries the decisions out, and docs/concepts/checkpoints.md explains them.
@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from haloforge.run.folders.statistics import Checkpoint
+from haloforge.run.folders.statistics import Checkpoint, GeneralSkill
 from haloforge.stats.paired_gain import Gain, Groups, Scores, estimate_gain
 
 SAMPLES_PER_ANSWER = 8
@@ -21,6 +21,8 @@ FIRST_INTERVALS = (1 / 4, 1 / 4, 1 / 2)
 """The first intervals are these shares of a whole one, because harm mostly shows early."""
 NEIGHBOURS = 2
 """A checkpoint's scores are averaged with those of this many checkpoints on either side."""
+WEAKER_PERCENTS = (75, 50)
+"""An adapter that has forgotten is tried at these strengths."""
 
 
 def choose_interval(validation_tasks: int, batch: int) -> int:
@@ -37,6 +39,15 @@ def is_validation_due(interval: int, validated_at: Sequence[int], samples: int) 
     validation_count = len(validated_at)
     share = FIRST_INTERVALS[validation_count] if validation_count < len(FIRST_INTERVALS) else 1
     return samples - max(validated_at, default=0) >= share * interval
+
+
+def has_forgotten(general_gain: Gain) -> bool:
+    """Whether a model has clearly lost general skill. Any training changes some answers, so it must be significant."""
+    return general_gain.is_significant and general_gain.mean < 0
+
+
+def is_healthier(skill: GeneralSkill, selected_skill: GeneralSkill) -> bool:
+    return not skill["has_forgotten"] and skill["after"] > selected_skill["after"]
 
 
 @dataclass(eq=False)
@@ -99,6 +110,30 @@ class Lineage:
         if self.delivered is None:
             return best
         return max(best, self.delivered, key=lambda candidate: (self._measure_gain(candidate), candidate.samples))
+
+    def is_as_good(self, scores: Scores, selected: Scores) -> bool:
+        """Whether a model has gained in validation, and is not significantly behind the selected checkpoint."""
+        gain = estimate_gain(scores, self.start.scores, self.groups)
+        lead = estimate_gain(scores, selected, self.groups)
+        return gain.mean > 0 and gain.is_promising and not (lead.is_significant and lead.mean < 0)
+
+    def list_alternatives(self, selected: Candidate, is_scalable: bool) -> list[Checkpoint]:
+        """List what may take the place of a selected checkpoint that has forgotten, in the order to try.
+
+        Its weaker adapters come first, since other checkpoints of the same training have mostly forgotten too.
+        Of those, the least trained is the likeliest to be healthy. Without validation tasks nothing is as good.
+        """
+        if not selected.scores.size:
+            return []
+
+        percents = WEAKER_PERCENTS if is_scalable else ()
+        weaker = [selected.checkpoint._replace(percent=percent) for percent in percents]
+        others = [
+            candidate.checkpoint
+            for candidate in self.trained
+            if candidate.has_weights and self.is_as_good(candidate.scores, selected.scores)
+        ]
+        return [checkpoint for checkpoint in (*weaker, *others) if checkpoint != selected.checkpoint]
 
     def find_regression(self, look: int) -> Gain | None:
         """Return the newest checkpoint's regression from the best earlier one, if it is significant.

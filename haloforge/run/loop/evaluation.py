@@ -80,8 +80,8 @@ class Evaluator:
     async def score_again(self) -> None:
         """Measure the models that were tested before a change, from their stored answers. Raises TimeIsUp."""
         # The starting model comes first, because its rewards decide what an abstention counts as.
-        for cycle, update in sorted(self.folder.statistics["run"]["to_score_again"], key=itemgetter(0)):
-            checkpoint = Checkpoint(cycle, update)
+        for stored in sorted(self.folder.statistics["run"]["to_score_again"], key=itemgetter(0)):
+            checkpoint = Checkpoint(*stored)
             files = self.folder.evaluation_rows(checkpoint)
             verified = await self.answering.score_stored("evaluate", checkpoint, self.collect_held_out(), files)
             self._record_figures(checkpoint, verified)

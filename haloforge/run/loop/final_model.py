@@ -18,6 +18,9 @@ def link_final_model(folder: RunFolder, selected: Checkpoint, start_adapter: Pat
     run = folder.statistics["run"]
     folder.statistics["best_cycle"] = selected.cycle
     run["best_update"] = selected.update
+    run.pop("best_percent", None)
+    if selected.percent < 100:
+        run["best_percent"] = selected.percent
 
     target = folder.locate(selected) if selected.cycle else start_adapter or Path(run["base"])
     # A model that is linked already stays as it is, because another run may have begun from it.
@@ -38,10 +41,11 @@ def remove_unneeded_models(folder: RunFolder, raft_start: Checkpoint) -> None:
     """Delete the weights that are no longer needed. A run with a fixed number of cycles keeps each cycle's."""
     statistics = folder.statistics
     selectable = [entry for entry in statistics["checkpoints"] if is_selectable(entry)]
-    candidates = map(get_checkpoint, selectable)
+    scaled = [version for entry in selectable for version in entry.get("scaled", ())]
+    candidates = map(get_checkpoint, [*selectable, *scaled])
     needed = {folder.locate(checkpoint) for checkpoint in (*candidates, raft_start)}
 
-    for model in folder.path.glob("cycle_*_at_*/"):
+    for model in (*folder.path.glob("cycle_*_at_*/"), *folder.path.glob("scaled_*_of_*/")):
         if model not in needed:
             folder.remove_model(model)
 

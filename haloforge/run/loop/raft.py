@@ -52,7 +52,7 @@ async def measure_start(run: RaftRun) -> None:
     await score_again(run)
     await run.checkpoints.validate_start()
     await run.evaluator.complete_cycle(0)
-    await run.forgetting.measure_start(run.checkpoints.expected_seconds)
+    await run.forgetting.measure_start()
 
 
 async def measure_selected(run: RaftRun) -> None:

@@ -105,7 +105,8 @@ def _forget_figures(folder: RunFolder) -> None:
     for entry in entries:
         for key in ("eval", "eval_unfinished", "validation", "unscored", "gain", "error", "intervals", "clear_loss"):
             entry.pop(key, None)
-        entry.pop("general", None)
+        for key in ("general", "scaled", "instead_of"):
+            entry.pop(key, None)
     folder.save()
 
 

@@ -155,7 +155,7 @@ class RaftRun:
     def forgetting(self) -> Forgetting:
         grader = self.general_grader or self.rollout_runner.grader
         general_answering = replace(self.answering, runner=RolloutRunner(self.generator, grader, self.config.in_flight))
-        return Forgetting(self.general, general_answering, self.answering, self.evaluated_tasks, self.folder)
+        return Forgetting(self.general, general_answering, self.checkpoints, self.curriculum, self.folder)
 
     @cached_property
     def rollback_guard(self) -> RollbackGuard:
@@ -190,7 +190,7 @@ class RaftRun:
         """Return when training must end, so that the last validation and the test of the selected model still fit."""
         if self.deadline is None:
             return None
-        reserved_s = self.closing_seconds + self.forgetting.expect_seconds(self.closing_seconds)
+        reserved_s = self.closing_seconds + self.forgetting.expect_seconds()
         return Deadline(self.deadline.at - margin * reserved_s)
 
     async def resume(self) -> None:

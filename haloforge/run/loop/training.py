@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import logging
-import random
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -25,6 +24,7 @@ from haloforge.run.loop.cycle_display import CycleDisplay, log_samples
 from haloforge.run.loop.cycle_statistics import record_statistics
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.protocols import UPDATE_REPORT_FILE, Trainer
+from haloforge.run.loop.replay import take_in_turn
 from haloforge.run.loop.resuming import find_average
 from haloforge.run.loop.training_tasks import parse_prompt_id
 from haloforge.run.loop.weight_sync import WeightSync
@@ -71,7 +71,6 @@ class Training:
     async def train(self, cycle: Cycle, display: CycleDisplay, entry: UpdateEntry, selection: Selection) -> UpdateEntry:
         """Train on the kept samples once they cover enough prompts, and return the update's row with the report."""
         cycle.keep(selection)
-        number = entry["update"]
         is_last = entry["update"] == len(cycle.plan)
 
         waiting_prompts = {parse_prompt_id(example.id) for example in cycle.waiting}
@@ -79,7 +78,7 @@ class Training:
         if len(waiting_prompts) < needed_prompts:
             return entry
 
-        replay = self._choose_replay(len(cycle.waiting), derive_seed(self.config.seed, "replay", cycle.number, number))
+        replay = self._choose_replay(cycle, entry)
         deadline = self.deadline if self.config.raft.update_size else None
         keeps_gpu = not cycle.source.uses_generator
 
@@ -117,11 +116,13 @@ class Training:
         """Save the trainer's current weights, by running an update without examples."""
         await self.trainer.update([], 0.0, 0, cycle.number, into, lambda _: None)
 
-    def _choose_replay(self, kept: int, seed: int) -> list[TrainingExample]:
-        """Draw answers to replay. Their number is rounded at random, so that small updates get their share too."""
-        rng = random.Random(seed)
-        count = int(self.config.replay.ratio * kept + rng.random())
-        return rng.sample(self.replay, min(count, len(self.replay)))
+    def _choose_replay(self, cycle: Cycle, entry: UpdateEntry) -> list[TrainingExample]:
+        """Return the answers to replay with the waiting samples. The samples kept so far say whose turn it is."""
+        earlier_cycles = [earlier for earlier in self.folder.statistics["cycles"] if earlier["cycle"] < cycle.number]
+        kept = sum(earlier.get("kept", 0) for earlier in earlier_cycles)
+        kept += sum(update["kept"] for update in (*cycle.done, entry))
+        rows = len(cycle.waiting)
+        return take_in_turn(self.replay, self.config.replay.ratio, kept - rows, rows)
 
     async def _run_trainer(
         self, cycle: Cycle, display: CycleDisplay, entry: UpdateEntry, examples: list[TrainingExample]

@@ -174,11 +174,11 @@ class WeightSync:
         else:
             await self._load(target.adapter, cycle)
 
-    def pin_checkpoint(self, checkpoint: Checkpoint, scale: float | None = None) -> AbstractAsyncContextManager[None]:
+    def pin_checkpoint(self, checkpoint: Checkpoint) -> AbstractAsyncContextManager[None]:
         """Like `pin`, for a checkpoint. A cycle that has not trained ends with the model that it began with."""
         has_own_weights = checkpoint.update or self.folder.cycle(checkpoint.cycle).get("trained")
         adapter = self.locate(checkpoint) if has_own_weights else self.get_model_after(checkpoint.cycle)
-        return self.pin(adapter, checkpoint.cycle, scale)
+        return self.pin(adapter, checkpoint.cycle)
 
     async def _load(self, adapter: Path, cycle: int) -> None:
         start_time = time.monotonic()

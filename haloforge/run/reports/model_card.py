@@ -13,6 +13,7 @@ from haloforge.engine.settings import VLLM_RANKS
 from haloforge.model import hub
 from haloforge.model.metadata import read_adapter_config
 from haloforge.run.folders.statistics import Checkpoint, Statistics, get_best, has_reward_function
+from haloforge.run.reports.general_skill import describe_kept_skill, describe_loss
 from haloforge.run.reports.report import describe_references, format_test_rates, name_best
 from haloforge.run.reports.tables import markdown
 from haloforge.run.reports.wording import word_tests
@@ -63,6 +64,8 @@ def write_card(model: Path, base: Path, name: str, statistics: Statistics | None
             else:
                 verb = word_tests(statistics).verb
                 lines += [f"Its greedy answers {verb} {rates}. Before training, it was {start_rates}.", ""]
+        if skill := describe_loss(statistics) or describe_kept_skill(statistics):
+            lines += [skill, ""]
         lines.append(markdown(statistics, only_held_out=True))
     write_text(model / "README.md", "\n".join(lines) + "\n")
 

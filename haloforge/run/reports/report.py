@@ -85,7 +85,7 @@ def list_notes(statistics: Statistics) -> list[str]:
         lines.append("gain: paired gain over the starting model on the validation set, with its 95% interval")
 
     best = get_best(statistics)
-    rates = format_test_rates(statistics, best) if best.update else ""
+    rates = format_test_rates(statistics, best) if best != Checkpoint(best.cycle) else ""
     if rates:
         lines.append(f"the selected model, {best.moment}, greedy: {rates}")
     for rollback in statistics["rollbacks"]:
@@ -143,7 +143,8 @@ def describe_start(run: Mapping[str, Any]) -> str | None:
 def name_best(statistics: Statistics) -> str:
     """Say which cycle `final_model` is from, and within one also the update."""
     best = get_best(statistics)
-    return f"{best.cycle} after update {best.update}" if best.update else str(best.cycle)
+    name = f"{best.cycle} after update {best.update}" if best.update else str(best.cycle)
+    return f"{name} at {best.percent}% strength" if best.percent < 100 else name
 
 
 def describe_references(statistics: Statistics) -> str:

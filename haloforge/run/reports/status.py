@@ -151,7 +151,11 @@ class RunStatus:
         entry = find_checkpoint_entry(self.statistics, best)
         validation = entry.get("validation") if entry else None
         test_figures = find_test_figures(self.statistics, best).get("eval")
-        return {**best._asdict(), "validation": validation, "eval": test_figures}
+        selected: dict[str, Any] = {"cycle": best.cycle, "update": best.update}
+        selected |= {"validation": validation, "eval": test_figures}
+        if entry and "general" in entry:
+            selected |= {"general": entry["general"], "percent": best.percent}
+        return selected
 
     def _warn_of_silence(self) -> list[str]:
         silent_s = time.time() - self.progress.get("updated_at", 0.0)

@@ -69,13 +69,14 @@ def build_checkpoint_tables(statistics: Statistics) -> list[Table]:
         return []
 
     entries = [entry for entry in statistics["checkpoints"] if "validation" in entry]
+    best = get_best(statistics)
     rows = [["checkpoint", "samples", "validation", "gain", ""]]
     for entry in entries:
         checkpoint = get_checkpoint(entry)
         gain = format_gain(entry.get("gain"), entry.get("intervals", {}).get("gain"))
         note = "abandoned" if entry.get("is_abandoned") else ""
-        if checkpoint == get_best(statistics):
-            note = "selected"
+        if checkpoint == best.unscaled:
+            note = "selected" if checkpoint == best else f"selected at {best.percent}% strength"
         score = format_share(entry["validation"]) + note_unscored(entry.get("unscored"))
         rows.append([checkpoint.moment, str(entry["samples"]), score, gain, note])
     return [_build_table(rows)]

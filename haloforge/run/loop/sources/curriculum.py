@@ -180,6 +180,22 @@ class Curriculum:
 
     # ── the trial of the references ─────────────────────────────────────────────────────────────────────────────
 
+    def trains_on_references(self, checkpoints: Checkpoints) -> bool:
+        """Whether the run begins, or has begun, with SFT. The starting model must have been validated."""
+        if self.leader.reference_cycles or self.leader.has_begun(1):
+            return bool(self.leader.reference_cycles)
+        return self._references is not None and not self._find_obstacle(self._references, checkpoints)
+
+    def estimate_rows(self, checkpoints: Checkpoints) -> int:
+        """Estimate the rows that the first cycles train on: a reference or a kept sample for each task and cycle."""
+        if self._references and self.trains_on_references(checkpoints):
+            return MAX_CYCLES * len(self._references.texts)
+        return MAX_CYCLES * len(self._tasks.by_id)
+
+    def model_thinks(self) -> bool:
+        """Whether the starting model wrote reasoning traces in validation."""
+        return any(shows_thought(row["completion"]) for row in self._read_start_answers())
+
     def _is_sft_epoch(self, cycle: int, checkpoints: Checkpoints) -> bool:
         folder = self._folder
         if self._references is None:
@@ -212,9 +228,8 @@ class Curriculum:
             return f"{len(references.texts)} of them are too few"
 
         # References without reasoning would train a thinking model to stop thinking.
-        model_thinks = any(shows_thought(row["completion"]) for row in self._read_start_answers())
         references_think = all(map(shows_thought, references.texts.values()))
-        if model_thinks and not references_think and self._config.raft.references is not True:
+        if self.model_thinks() and not references_think and self._config.raft.references is not True:
             return "the model writes reasoning traces, and some of them have none; see raft.references"
         return None
 

@@ -517,7 +517,7 @@ IDLE = [
     (raft, {"qlora.quant_type": "fp4", "method": "qlora", "qlora.bits": 8}),
     (raft, {"sparse.sparsity_ratio": 0.9, "method": "lora"}),
     (raft, {"sparse.mask_update_interval": 5, "method": "sparse", "sparse.use_rigl": False}),
-    (raft, {"replay.share": 0.5}),
+    (raft, {"replay.share": 0.5, "replay.own_answers": False}),
     (raft, {"early_stopping.patience": 1}),
     (raft, {"early_stopping.enabled": True}),
     (raft, {"evaluation.every": 2}),

@@ -71,7 +71,7 @@ def test_a_language_is_added_with_a_config_as_the_page_says(tmp_path, home):
 
 @pytest.mark.long
 def test_a_language_is_built_in_as_the_page_says(tmp_path, home):
-    (said,) = follow("Build a language in, step by step", tmp_path)
+    (said,) = follow("Add a language, step by step", tmp_path)
     assert "twice.pl: compiled" in said
     assert (row("right", said)["status"], row("right", said)["trust"]) == ("passed", "output")
     assert row("wrong", said)["status"] == "wrong_answer"

@@ -7,7 +7,7 @@ from haloforge.judge.api import import_on_use
 if TYPE_CHECKING:
     from haloforge.judge.answers.assemble import assemble_program, find_entry_points
     from haloforge.judge.answers.assemble.gaps import GAPS, find_function, find_functions
-    from haloforge.judge.answers.detect import languages_of, parse_language, parse_other_language
+    from haloforge.judge.answers.detect import languages_of, parse_language
     from haloforge.judge.answers.extract import extract_code
     from haloforge.judge.answers.fences import find_fenced_blocks
     from haloforge.judge.answers.lexing import (

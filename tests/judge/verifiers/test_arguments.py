@@ -152,6 +152,7 @@ OF = {
     "compilers, sql and Python": COMPILERS | PYTHON | {"sql"},
     "auto and Python": {"auto"} | PYTHON,
     "auto, execution and Python": {"auto", "execution"} | PYTHON,
+    "auto and execution": {"auto", "execution"},
     "all": {*VERIFIERS},
     "all but subprocess and msvc": {*VERIFIERS} - {"subprocess", "msvc"},
     "compilers": COMPILERS,

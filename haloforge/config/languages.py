@@ -16,7 +16,9 @@ from typing import Any
 
 from haloforge.core.paths import remove_upload_folder
 
-_NEVER_MOUNTED = ("/dev/", "/proc/")
+_NEVER_MOUNTED = ("/dev", "/proc")
+_SCRIPT = re.compile(r"[\w~./][\w./-]*\w\.[a-z]+")
+"""Matches a file name with a suffix, as in `python3 interp.py {file}`."""
 
 
 def locate_languages(folder: Path, languages: Any) -> Any:
@@ -36,21 +38,22 @@ def _locate_language(folder: Path, language: Any) -> Any:
         return language
 
     located = dict(language)
+    build = commands.get("build", [])
     for key, words in commands.items():
         new_words = list(words)
         for index, word in enumerate(words):
-            path = _make_absolute(folder, word)
-            if _is_in_sandbox(word, file, commands.get("build", ()), is_run=(key, index) == ("run", 0)):
+            if _is_in_sandbox(word, file, build, is_run=(key, index) == ("run", 0)):
                 continue
 
-            is_mounted = any(Path(path).is_relative_to(mount) for mount in mounts)
+            path = _make_absolute(folder, word)
+            # Nothing is built before the first command, so its script must be the user's. If absent, it will be named.
+            is_script = index == 1 and words == (build or words) and _SCRIPT.fullmatch(word)
             if index == 0:
                 new_words[index] = path if "/" in word else word
-            elif is_mounted and os.path.exists(path) and (path in mounts or _looks_like_path(word)):
+            elif path in mounts or is_script or _names_host_file(word, path, mounts):
                 new_words[index] = path
-            elif _looks_like_path(word) and os.path.isfile(path) and not path.startswith(_NEVER_MOUNTED):
-                new_words[index] = path
-                mounts.append(path)
+                if not _is_inside(path, mounts):
+                    mounts.append(path)
         if new_words != words:
             located[key] = shlex.join(new_words)
     return located | {"mounts": mounts}
@@ -63,9 +66,16 @@ def _make_absolute(folder: Path, path: str) -> str:
     return os.path.abspath(folder / os.path.expanduser(path))
 
 
-def _looks_like_path(word: str) -> bool:
-    """Whether an argument may name a file. The `run` of `mylang run {file}` does not, even if there is such a file."""
-    return "/" in word or "." in word.strip(".")
+def _is_inside(path: str, folders: Sequence[str]) -> bool:
+    return any(Path(path).is_relative_to(folder) for folder in folders)
+
+
+def _names_host_file(word: str, path: str, mounts: Sequence[str]) -> bool:
+    """Whether an argument names a file, or a mounted folder. The `run` of `mylang run {file}` never does."""
+    looks_like_path = "/" in word or "." in word.strip(".")
+    if not looks_like_path or _is_inside(path, _NEVER_MOUNTED):
+        return False
+    return os.path.isfile(path) or (os.path.isdir(path) and _is_inside(path, mounts))
 
 
 def _is_in_sandbox(word: str, file: Path, build: Sequence[str], is_run: bool) -> bool:
@@ -86,6 +96,7 @@ def _is_in_sandbox(word: str, file: Path, build: Sequence[str], is_run: bool) ->
     if path in outputs:
         return True
 
+    # A program that the build names in another way: `--output=prog`, or inside `sh -c '…'`.
     if is_run and any(re.search(rf"(?:^|[ =:]|-o|\./){re.escape(path.name)}(?: |$)", part) for part in build[1:]):
         return True
     is_usual_output = path.stem == file.stem or path.name == "a.out"

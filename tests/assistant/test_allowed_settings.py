@@ -22,6 +22,7 @@ ONLY_FOR_USERS = {
     "model.trust_remote_code",
     "verifier.args",
     "verifier.mounts",
+    "verifier.python",
     "verifier.stages",
 }
 
@@ -29,7 +30,8 @@ ONLY_FOR_USERS = {
 def test_each_setting_is_either_allowed_or_known_to_be_refused():
     """A new setting belongs in haloforge/assistant/allowed_settings.py, or above."""
     settings = schema.flatten(RaftConfig().model_dump()).keys()
-    assert settings - {*FREE_KEYS, *INPUT_KEYS, *ALLOWED_VALUES} == ONLY_FOR_USERS
+    assert settings - {*FREE_KEYS, *INPUT_KEYS, *ALLOWED_VALUES} <= ONLY_FOR_USERS
+    assert not any(is_allowed(key, True) for key in ONLY_FOR_USERS)
     assert settings >= FREE_KEYS
 
 

@@ -32,6 +32,7 @@ def read(team, kind=RaftConfig, **fields):
     [
         ({"run": "./bin/vm run {file}"}, "TEAM/bin/vm run {file}", []),
         ({"run": "python3 interp.py main.my"}, "python3 TEAM/interp.py main.my", ["TEAM/interp.py"]),
+        ({"run": "python3 misspelt.py {file}"}, "python3 TEAM/misspelt.py {file}", ["TEAM/misspelt.py"]),
         ({"run": "vm -L lib {file}", "mounts": ["lib"]}, "vm -L TEAM/lib {file}", ["TEAM/lib"]),
         ({"run": "vm {file} /dev/stdin ."}, "vm {file} /dev/stdin .", []),
         ({"build": "cc {file}", "run": "./a.out"}, "./a.out", []),

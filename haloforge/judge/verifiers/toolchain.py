@@ -204,7 +204,7 @@ def _is_open(path: str) -> bool:
 
 def _copy_tool(tool: Tool) -> Tool:
     """Return the tool with its folders copied to where the sandbox user can read them."""
-    root = os.path.commonpath([tool.path, *tool.folders])
+    root = os.path.commonpath([os.path.dirname(tool.path), *tool.folders])
     parts = [os.path.relpath(path, root) for path in tool.folders]
     copy = make_readable_copy(root, parts)
 

@@ -64,6 +64,13 @@ def test_an_interpreter_sees_its_mounts_and_nothing_beside_them(tmp_path):
     assert "No such file" in judge(language, "2")[0].details
 
 
+def test_an_interpreter_that_only_its_owner_may_run_works(tmp_path, monkeypatch):
+    monkeypatch.setattr("haloforge.judge.sandbox.copies.SHARED_CACHE", tmp_path / "copies")
+    (tmp_path / "private").write_text('#!/bin/sh\nexec awk -f "$1"\n')
+    (tmp_path / "private").chmod(0o700)
+    assert judge(AWK | {"run": f"{tmp_path}/private {{file}}"}, "{ print $1 * 2 }")[0].success
+
+
 def test_a_changed_command_tool_or_mount_outdates_cached_and_stored_verdicts(tmp_path, home):
     language = write_interpreter(tmp_path / "team")
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 
 from haloforge.config import RaftConfig
 from haloforge.core import paths
@@ -17,7 +18,7 @@ def inherit_languages(config: RaftConfig, models: Iterable[str]) -> RaftConfig:
     Args:
         models: folders of runs or of their checkpoints. Any other name brings no language.
     """
-    stored = {}
+    stored: dict[str, Any] = {}
     for model in models:
         if folder := _find_run_folder(model):
             stored |= (OutputFolder(folder).read_config() or {}).get("languages", {})

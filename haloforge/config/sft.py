@@ -129,7 +129,7 @@ SFT_CHANGEABLE_KEYS = (
     ("training", "ranks"),
     ("training", "shard"),
 )
-SFT_CHANGEABLE_BLOCKS = ("output_dir", "placement", "cluster", "watching")
+SFT_CHANGEABLE_BLOCKS = ("output_dir", "placement", "cluster", "watching", "languages")
 """What may change when a training is resumed. Model and data are compared by content, not by path."""
 
 

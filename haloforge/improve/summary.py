@@ -21,7 +21,7 @@ from haloforge.judge.api.importers import read_prompts
 from haloforge.model.metadata import read_json_object
 from haloforge.progress.columns import format_columns
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.reports.general_skill import describe_kept_skill
+from haloforge.run.reports.general_skill import describe_kept_skill, is_check_pending
 from haloforge.run.reports.report import describe_references
 
 STAGE_TITLES = {
@@ -43,7 +43,7 @@ def summarise(folder: ImproveFolder, choice: Choice, failures: Mapping[str, str]
     after = results.get(reported)
     verdict = describe_gain(before, after) if after else "No trained model was measured."
     general = describe_general_skill(folder, choice)
-    if choice.regression and choice.percent == 100:  # a gain is not reported without this loss beside it
+    if choice.regression and not choice.model:  # a gain is not reported without this loss beside it
         verdict += f" {general}"
         general = ""
 
@@ -95,7 +95,11 @@ def describe_general_skill(folder: ImproveFolder, choice: Choice) -> str:
     if choice.regression:
         scaled = f", so the adapter is scaled to {choice.percent}%" if choice.percent < 100 else ""
         return f"Training caused a regression on general coding tasks ({choice.regression}){scaled}."
-    kept = describe_kept_skill(RunFolder.read(folder.run).statistics)
+
+    statistics = RunFolder.read(folder.run).statistics
+    if choice.model and is_check_pending(statistics):
+        return "The model's general skill is not measured yet."
+    kept = describe_kept_skill(statistics)
     return kept and f"{kept}."
 
 

@@ -32,6 +32,7 @@ from haloforge.jobs.preparation.sft import PreparedSft, prepare_sft
 from haloforge.jobs.preparation.sft_rows import dump_rows
 from haloforge.jobs.ray_session import start_job
 from haloforge.jobs.restarts import RunWatch, run_with_restarts
+from haloforge.jobs.sft_replay import provide_own_answers, wants_own_answers
 from haloforge.model.prompt_format import record_prompt_format
 from haloforge.progress.listeners import log_to_file
 from haloforge.progress.stages import Stage
@@ -94,6 +95,7 @@ def run_job(
         if folder.complete:
             log.info("%s is complete: nothing is left to train (--fresh starts again)", folder.path)
         else:
+            prepared = replace(prepared, own_answers=provide_own_answers(prepared, folder, quiet, deadline))
             set_keys = list_set_keys(resolved, folder)
             attempt = partial(_train_on_ray, config, prepared, folder, set_keys, iter([checkpoint]), quiet, deadline)
             run_with_restarts(attempt, folder.path)
@@ -244,6 +246,8 @@ async def _train_on_ray(
 def _begin(folder: SftFolder, config: SftConfig, prepared: PreparedSft, set_keys: list[str]) -> None:
     run: dict[str, Any] = {"identity": prepared.identity(config), "set_keys": set_keys, "split": prepared.split}
     run |= name_trained_start(prepared.start, prepared.history)
+    if prepared.own_answers:
+        run["own_answers"] = len(prepared.own_answers)
 
     has_history = "identity" in folder.statistics["run"] and (folder.path / HISTORY_FILE).exists()
     history = None if has_history else prepared.extend_history()
@@ -301,6 +305,7 @@ def dry_run(
         f"model: {start.base_name}" + (f", with adapter {start.adapter_dir}" if start.adapter_dir else ""),
         *prepared.fields.lines(),
         f"rows: {len(train_rows)} to train on, {len(eval_rows)} held out (rows that are too long are still counted)",
+        *(["replay: the model's own answers to general tasks are added"] if wants_own_answers(prepared) else []),
         f"optimizer steps: {steps}, method {config.method}",
         f"output folder: {folder.path}{state}",
         "settings that are not defaults:",

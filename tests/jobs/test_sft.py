@@ -31,6 +31,7 @@ from haloforge.run.folders.output import OutputFolder
 from haloforge.trainer import checkpoints
 from haloforge.trainer.plan import StepPlan
 from haloforge.trainer.schedule import CheckpointSchedule, EvalHistory, is_due
+from tests.support.fakes import FakeGenerator, FakeVerifier
 from tests.support.tiny_models import build_model, change_last_weight
 
 # ── when something is due, and when a training ends ─────────────────────────────────────────────────────────────────
@@ -295,6 +296,77 @@ def test_the_same_command_goes_on_from_the_newest_whole_checkpoint_and_repeats_n
     assert sft(*GOOD) == 0
     assert len(trainer.calls) == 2, "a finished run trained again"
     assert "is complete" in caplog.text
+
+
+@pytest.fixture
+def engine(place, monkeypatch):
+    """A model that is large enough to be asked, and that solves every other general task. Its rows are code."""
+    generator = FakeGenerator(lambda request, _: "good" if len(generator.requests) % 2 else "bad")
+    verifier = FakeVerifier()
+    verifier.fingerprints = {}
+
+    async def plan_cluster(cluster, config, *_, trains):
+        return SimpleNamespace(config=config)
+
+    monkeypatch.setattr("haloforge.actors.planning.plan_cluster", plan_cluster)
+    monkeypatch.setattr(
+        "haloforge.actors.group.start_sampling_actors", lambda *_: contextlib.nullcontext((generator, verifier))
+    )
+    monkeypatch.setattr("haloforge.jobs.sft_replay.MIN_PARAMETERS", 1)
+    (place / "model/config.json").write_text(json.dumps({"model_type": "qwen2", "max_position_embeddings": 4096}))
+    rows = [{"prompt": f"p{i}", "completion": f"def f():\n    return {i}"} for i in range(60)]
+    (place / "data.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    return generator
+
+
+def list_replayed(call) -> list[SftRow]:
+    return [row for row in call.job.rows if not row.completion.startswith("def f")]
+
+
+def test_rows_of_code_get_the_models_right_answers_and_a_resume_the_same_ones(place, trainer, engine, capsys):
+    trainer.break_after = 4
+    assert sft(*GOOD) == 3
+    replayed = list_replayed(trainer.calls[0])
+    assert len({row.prompt for row in replayed}) == len(replayed) == round(57 / 4)
+    assert {row.completion for row in replayed} == {"good 0"}
+    assert len(engine.requests) == 29, "twice the need, because half of the answers are right"
+
+    stored = (place / "out/own_answers.jsonl").rename(place / "aside.jsonl")
+    assert sft(*GOOD) == 2
+    assert "has 0 of the 14 rows" in capsys.readouterr().err
+
+    stored.rename(place / "out/own_answers.jsonl")
+    assert sft(*GOOD) == 0
+    assert trainer.calls[1].job.rows == trainer.calls[0].job.rows
+    assert len(engine.requests) == 29
+
+
+def test_sft_replays_nothing_if_told_so_or_if_the_model_solves_nothing(trainer, engine):
+    assert sft(*GOOD, "--set", "replay.own_answers=false") == 0
+    assert not engine.requests
+
+    engine.answer = lambda *_: "bad"
+    assert sft(*GOOD, "--output", "other") == 0
+    assert len(engine.requests) == 16
+    assert not any(map(list_replayed, trainer.calls))
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_code"),
+    [
+        ("Here it is, with a long explanation of how it works:\n```jq\n.a\n```", True),
+        ("SELECT name FROM city WHERE size > 3", True),
+        ("int main() { return 0; }", True),
+        ("She sold 48/2 = <<48/2=24>>24 clips in May.\nShe sold 48+24 = 72 clips altogether.\n#### 72", False),
+        ("The capital of France is Paris.", False),
+        ("42", False),
+    ],
+)
+def test_only_rows_of_code_are_replayed_for_by_default(answer, is_code):
+    from haloforge.jobs.sft_replay import wants_own_answers
+
+    prepared = SimpleNamespace(config=SftConfig(), parts=([SftRow("question", answer)], []))
+    assert wants_own_answers(prepared) == is_code
 
 
 def test_a_training_that_loses_its_gpu_goes_on_from_the_newest_checkpoint(place, trainer, monkeypatch):

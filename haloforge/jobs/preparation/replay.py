@@ -24,12 +24,17 @@ MAX_REPEATS = 4
 
 def mix_in_replay(rows: Sequence[SftRow], config: SftConfig, hidden: Collection[str] = ()) -> list[SftRow]:
     """Return the rows with the config's share of replayed ones. Raises BadInput if their file is unusable."""
-    replay_rows = _read_rows(config, hidden)
-    random.Random(config.seed).shuffle(replay_rows)
-    count = min(round(config.replay.ratio * len(rows)), MAX_REPEATS * len(replay_rows))
-    if replay_rows:
-        log.info("replay: %d rows beside the %d of the training data", count, len(rows))
-    return [*rows, *islice(cycle(replay_rows), count)]
+    return [*rows, *repeat_to_share(_read_rows(config, hidden), len(rows), config)]
+
+
+def repeat_to_share(answers: Sequence[SftRow], other_rows: int, config: SftConfig) -> list[SftRow]:
+    """Return the rows that an epoch of SFT replays. An answer is repeated only once all others are used."""
+    shuffled = list(answers)
+    random.Random(config.seed).shuffle(shuffled)
+    count = min(round(config.replay.ratio * other_rows), MAX_REPEATS * len(answers))
+    if answers:
+        log.info("replay: %d rows beside the %d of the training data", count, other_rows)
+    return list(islice(cycle(shuffled), count))
 
 
 def read_replay_rows(config: RaftConfig, held_out: Sequence[Task] = (), hidden: Collection[str] = ()) -> list[SftRow]:

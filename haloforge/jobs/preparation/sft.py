@@ -70,6 +70,8 @@ class PreparedSft:
     """What became of the fields of the rows. It is empty if they were stored."""
     imported_from: Mapping[str, Source] = field(default_factory=dict)
     """The sources, if the rows were imported from them and must still be stored."""
+    own_answers: Sequence[SftRow] = ()
+    """The starting model's answers to general tasks, once the job has them. They are trained on, and never validate."""
 
     @property
     def rows(self) -> Sequence[SftRow]:
@@ -80,7 +82,7 @@ class PreparedSft:
         """The rows to train on, and those to validate with."""
         not_trained = {*self.split["validation"], *self.split["unused"]}
         training = [row for position, row in enumerate(self.rows) if position not in not_trained]
-        return training, [self.rows[position] for position in self.split["validation"]]
+        return [*training, *self.own_answers], [self.rows[position] for position in self.split["validation"]]
 
     def extend_history(self) -> TaskHistory:
         """Return the history of the model that this training makes."""

@@ -99,7 +99,7 @@ SFT = Layout(
     record="sft_statistics.json",
     record_key="schema",
     first_file="sft.log",
-    names=(*_TRAINING_NAMES, "checkpoint-[0-9]*", "stored_tasks.jsonl"),
+    names=(*_TRAINING_NAMES, "checkpoint-[0-9]*", "stored_tasks.jsonl", "own_answers*.jsonl"),
     format=migrations.SFT,
 )
 BENCHMARK_SAMPLES = Layout(

@@ -115,7 +115,7 @@ class Forgetting:
     async def _collect_own_answers(self, tasks: Sequence[Task], solved_share: float) -> None:
         replayed_rows = self.answering.config.replay.ratio * self.curriculum.estimate_rows(self.checkpoints)
         wanted = count_replay_tasks(replayed_rows, solved_share, self._seconds_left, self._answer_s)
-        tasks = tasks[: self._plan.setdefault("replay_tasks", min(len(tasks), max(PROBE_TASKS, wanted)))]
+        tasks = tasks[: self._plan.setdefault("replay_tasks", min(len(tasks), wanted))]
 
         verified = await self._answer("replay", START, tasks)
         right = {sample.prompt_id: sample for sample in select_right_answers(verified)}

@@ -41,7 +41,7 @@ def count_replay_tasks(replayed_rows: float, solved_share: float, seconds: float
         solved_share: of the general tasks that the model has answered so far. It must be above 0.
         seconds: the time that is left.
     """
-    needed = math.ceil(replayed_rows / solved_share)
+    needed = max(PROBE_TASKS, math.ceil(replayed_rows / solved_share))
     return int(min(needed, count_affordable(seconds, REPLAY_TIME_SHARE, answer_s)))
 
 

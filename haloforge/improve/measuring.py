@@ -6,7 +6,7 @@ Only the starting model's test is needed. Any other measurement that fails is le
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -66,7 +66,7 @@ def measure_after(job: Job, choice: Choice) -> None:
             _measure(job, Measurement.TRAINED, _read_test_tasks, model or str(run.list_models()[-1]))
 
     if read_stored(folder, reported):
-        _write_report(job, (Measurement.START, reported))
+        _write_report(job, choice)
 
 
 def measure_few_shot(job: Job) -> None:
@@ -100,8 +100,14 @@ def _find_base(job: Job) -> str:
     return str(job.folder.read_request().get("base") or job.config.start_point)
 
 
-def _write_report(job: Job, names: Sequence[Measurement]) -> None:
-    files = {str(name): job.folder.locate_result(name) for name in names}
+def _write_report(job: Job, choice: Choice) -> None:
+    reported = choose_reported(choice)
+    title = str(reported)
+    if choice.regression and not choice.model:  # so the loss stands in every line that calls it better
+        title += f" (general skill fell: {choice.regression})"
+
+    start = Measurement.START
+    files = {str(start): job.folder.locate_result(start), title: job.folder.locate_result(reported)}
     try:
         require_own_page(job.folder.report)
         ranking = rank_results({name: read_result(file) for name, file in files.items()}, files)

@@ -110,6 +110,7 @@ def test_nothing_is_exported_unless_a_model_is_better_and_keeps_its_skill(fake, 
     vars(fake).update(change)
     assert re.search(f"{words}.* nothing is exported", fake.improve(**{"raft.num_cycles": 1}))
     assert "export" not in fake.called
+    assert ("general skill fell" in (fake.folder / "report.html").read_text()) == ("forgets_above" in change)
 
 
 @pytest.mark.parametrize(("share", "words"), [(0, "no answer passed.*larger model"), (1, "every answer passed")])

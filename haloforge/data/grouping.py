@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
-from itertools import islice
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from itertools import combinations, islice
 
 from haloforge.core.records import Task, Turn
 from haloforge.data.likeness import join_pairs, normalise_text
-from haloforge.data.overlap import group_problems
+from haloforge.data.meaning import Meaning
+from haloforge.data.overlap import Leak, find_leaks, group_problems
 from haloforge.judge.api.importers import add_solution
 from haloforge.judge.api.tasks import get_family, get_subject
 
@@ -23,7 +24,8 @@ def group_tasks(tasks: Sequence[Task], keeps_templates_together: bool = False) -
     """Return a group number for each task.
 
     Tasks share a group if their questions are equal or nearly equal, if they have the same reference, if they were
-    mined from the same function, or if they are one problem in several languages.
+    mined from the same function, or if they are one problem in several languages. Nearly equal questions that
+    ask for different things (meaning.py) do not.
 
     Args:
         keeps_templates_together: nearly equal questions form a group even if they are more than MAX_WORDINGS.
@@ -53,10 +55,42 @@ def group_tasks(tasks: Sequence[Task], keeps_templates_together: bool = False) -
         return max(map(len, wordings.values())) <= MAX_WORDINGS
 
     mined = _collect((family, index) for index, family in functions.items())
-    if not keeps_templates_together:
-        similar = list(filter(is_one_problem, similar))
-    groups = [*mined, *equal, *similar, *filter(is_one_problem, [*same_reference, *translations])]
+    groups = [*mined, *equal, *filter(is_one_problem, [*same_reference, *translations])]
+    for members in similar:
+        if is_one_problem(members):
+            one_per_question = {plain_questions[index]: index for index in members}
+            groups += _pair_by_meaning({index: tasks[index] for index in one_per_question.values()})
+        elif keeps_templates_together:
+            groups.append(members)
     return join_pairs(len(tasks), _pair_up(groups))
+
+
+def _pair_by_meaning(tasks: Mapping[int, Task]) -> list[list[int]]:
+    """Return the pairs of these tasks, which are worded alike, that nothing shows to be different problems."""
+    meanings = {index: Meaning(task) for index, task in tasks.items()}
+    return [[a, b] for a, b in combinations(tasks, 2) if not meanings[a].differs_from(meanings[b])]
+
+
+def find_near_duplicates(
+    tasks: Sequence[Task], held_out: Iterable[Task], write: Callable[[Task], str] | None = None
+) -> list[Leak]:
+    """Find the tasks that are near-duplicates of held-out tasks from the same source.
+
+    Args:
+        write: returns the text by which tasks are compared. None: `write_question`.
+    """
+    write = write or write_question
+    meanings = [Meaning(task) for task in tasks]
+    held_out_texts = []
+    held_out_meanings = defaultdict(list)  # tasks of two files may have one id
+    for task in held_out:
+        held_out_texts.append((task.id, write(task)))
+        held_out_meanings[task.id].append(Meaning(task))
+
+    def are_distinct(index: int, id_: str) -> bool:
+        return all(map(meanings[index].differs_from, held_out_meanings[id_]))
+
+    return find_leaks(list(map(write, tasks)), held_out_texts, one_author=True, are_distinct=are_distinct)
 
 
 def name_groups(tasks: Mapping[str, Task], others: Iterable[Task] = ()) -> dict[str, str]:

@@ -6,7 +6,7 @@ import hashlib
 import re
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Callable, Iterable, Sequence, Set
 from dataclasses import dataclass
 
 from haloforge.core.escapes import quote_text
@@ -122,6 +122,7 @@ def find_leaks(
     words: int = MIN_SHARED_WORDS,
     one_author: bool = False,
     skips_boilerplate: bool = True,
+    are_distinct: Callable[[int, str], bool] | None = None,
 ) -> list[Leak]:
     """Find the texts that equal an evaluation text, or share an n-gram of `words` words with one.
 
@@ -134,6 +135,8 @@ def find_leaks(
             then no evidence either, and a leak must contain half of the evaluation text's remaining n-grams. Those that
             are half a stock phrase are kept, or so few would remain that one shared clause made a leak.
         skips_boilerplate: with `one_author`, first remove the lines and sentences that many of `texts` have.
+        are_distinct: whether the text with this index and the evaluation text with this name are different problems,
+            however many words they share.
     """
     boilerplate = _find_boilerplate(texts) if one_author and skips_boilerplate else set()
 
@@ -170,13 +173,16 @@ def find_leaks(
             continue
 
         ngrams = sorted(ngram for ngram in shared_ngrams[text_index] if ngram in evidence)
-        if not ngrams:
-            continue
-        [(name, count)] = Counter(name for ngram in ngrams for name in evidence[ngram]).most_common(1)
-        needed = max(evidence_counts[name] / 2, min(3, index.ngram_counts[name])) if one_author else 1
-        if count >= needed:
+        for name, count in Counter(name for ngram in ngrams for name in evidence[ngram]).most_common():
+            needed = max(evidence_counts[name] / 2, min(3, index.ngram_counts[name])) if one_author else 1
+            if count < needed:
+                break
+            if are_distinct and are_distinct(text_index, name):
+                continue
+
             example = next(ngram for ngram in ngrams if name in evidence[ngram])
             leaks.append(Leak(text_index, f"{words} words in a row: {quote_text(example[:80])}", name))
+            break
     return leaks
 
 

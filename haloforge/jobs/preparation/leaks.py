@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Task
-from haloforge.data.grouping import group_tasks, join_turns, write_question
+from haloforge.data.grouping import find_near_duplicates, group_tasks, join_turns, write_question
 from haloforge.data.likeness import normalise_text
 from haloforge.data.overlap import find_leaks
 from haloforge.data.splitting import ShownCode
@@ -43,11 +43,8 @@ def drop_leaks(tasks: Mapping[str, Task], held_out: Mapping[str, Mapping[str, Ta
 
     Raises BadInput if none are left.
     """
-    held_out_texts = [(id_, write_question(task)) for group in held_out.values() for id_, task in group.items()]
     ids = list(tasks)
-    texts = [write_question(tasks[id_]) for id_ in ids]
-
-    leaks = find_leaks(texts, held_out_texts, one_author=True)
+    leaks = find_near_duplicates(list(tasks.values()), [task for group in held_out.values() for task in group.values()])
     if leaks:
         example = (
             f"{quote_text(ids[leaks[0].text_index])} resembles {quote_text(leaks[0].measured_name)} ({leaks[0].reason})"

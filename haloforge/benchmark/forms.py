@@ -7,27 +7,28 @@ Also here are two baselines: few-shot prompts, which show what a model can do wi
 
 from __future__ import annotations
 
-import random
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
 from haloforge.benchmark.own_answers import read_own_answers
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Form, Task, Turn
+from haloforge.data.retrieval import (
+    add_nearest_examples,
+    drop_near_duplicates,
+    select_examples,
+    write_answer,
+    write_reference,
+)
 from haloforge.judge.api.answers import get_title
-from haloforge.judge.api.importers import parse_sft_row
 from haloforge.judge.api.tasks import (
     FUNCTION_ENDS,
     PYTHON_STOP,
-    format_prompt_row,
-    get_family,
     get_form,
     make_white_image,
-    name_function,
-    remove_language_hint,
 )
+from haloforge.migrations.fixed_examples import NEAREST_EXAMPLES, add_fixed_examples
 
 Question = tuple[Task, Form]
 """A task with its final prompt text, and its format (prefill, stop strings, whether the text is continued)."""
@@ -40,8 +41,6 @@ _ANSWER = (
     "tests:"
 )
 """The prefill with which a chat model's answer begins."""
-EXAMPLES = 2
-"""The number of few-shot examples before each task."""
 
 
 def _build_chat_question(task: Task, problem: str) -> Question:
@@ -130,63 +129,26 @@ def build_question(name: str, task: Task, chat: bool) -> Question:
     return builder(task, chat) if builder else (task, get_form(task))
 
 
-def add_examples(tasks: Mapping[str, Task], solved: Iterable[Task]) -> dict[str, Task]:
-    """Prepend two solved examples to each task, from its own category if possible. Raises BadInput if none is usable.
+def add_examples(tasks: Mapping[str, Task], solved: Iterable[Task], hidden: Collection[str] = ()) -> dict[str, Task]:
+    """Put the nearest solved examples before each task. Raises BadInput if none is usable.
 
-    Examples come from the shorter half, and a whole category shares them, so that the engine can cache the prefix.
+    Args:
+        hidden: what the prompts of a continued benchmark do not show.
     """
-    # An example must not reveal an evaluated task, or a project function that an evaluated task was mined from.
-    protected = {remove_language_hint(task.text) for task in tasks.values()}
-    protected |= set(filter(None, map(get_family, tasks.values())))
-
-    def is_harmless(example: Task) -> bool:
-        return protected.isdisjoint((remove_language_hint(example.text), get_family(example)))
-
-    candidates = [example for example in solved if example.reference and not example.images]
-    usable = list(filter(is_harmless, candidates))
-    if not usable:
+    examples = select_examples(solved, tasks.values())
+    if NEAREST_EXAMPLES not in hidden:
+        examples = drop_near_duplicates(examples, tasks.values())
+    if not examples:
         raise BadInput('--few-shot needs tasks with a "reference", and other ones than are measured, or a run')
-    return _prepend_examples(tasks, usable, _write_reference)
+
+    add = add_fixed_examples if NEAREST_EXAMPLES in hidden else add_nearest_examples
+    return add(tasks, examples, write_reference)
 
 
-def add_own_answers(tasks: Mapping[str, Task], run: Path) -> dict[str, Task]:
+def add_own_answers(tasks: Mapping[str, Task], run: Path, hidden: Collection[str] = ()) -> dict[str, Task]:
     """Like `add_examples`, but the examples are tasks that this run solved, with the model's own answers."""
-    return _prepend_examples(tasks, read_own_answers(run, tasks.values()), _write_own_answer)
-
-
-def _prepend_examples(
-    tasks: Mapping[str, Task], solved: list[Task], write_turns: Callable[[Task], list[Turn]]
-) -> dict[str, Task]:
-    by_category: dict[str, list[Task]] = defaultdict(list)
-    for example in solved:
-        by_category[_get_category(example)].append(example)
-
-    turns = {}
-    for category in {*map(_get_category, tasks.values())}:
-        examples = _choose_examples(by_category.get(category) or solved)
-        turns[category] = tuple(turn for example in examples for turn in write_turns(example))
-    return {id_: replace(task, few_shot=turns[_get_category(task)]).with_few_shot for id_, task in tasks.items()}
-
-
-def _get_category(task: Task) -> str:
-    return str(task.metadata.get("category"))
-
-
-def _choose_examples(solved: list[Task]) -> list[Task]:
-    by_length = sorted(solved, key=lambda task: len(task.text) + len(task.reference or ""))
-    shorter_half = by_length[: max(EXAMPLES, len(solved) // 2)]
-    return random.Random(0).sample(shorter_half, min(EXAMPLES, len(shorter_half)))
-
-
-def _write_reference(example: Task) -> list[Turn]:
-    turns: list[Turn] = []
-    for row in parse_sft_row(format_prompt_row(name_function(example)), "last"):
-        turns += row.turns[len(row.before) :]
-    return turns
-
-
-def _write_own_answer(example: Task) -> list[Turn]:
-    return [Turn("user", example.text), Turn("assistant", example.reference or "")]
+    add = add_fixed_examples if NEAREST_EXAMPLES in hidden else add_nearest_examples
+    return add(tasks, read_own_answers(run, tasks.values()), write_answer)
 
 
 def blank_images(asked: Mapping[str, Question]) -> dict[str, Question]:

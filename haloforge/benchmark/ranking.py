@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from itertools import chain, product
 from pathlib import Path
+from statistics import fmean
 from typing import Any
 
 from haloforge.benchmark import comparing
@@ -59,6 +60,10 @@ def rank_results(results: Results, files: Mapping[str, Path]) -> Ranking:
     first, *rest = results.values()
     ks = [k for k in first["pass_at_k"] if all(k in result["pass_at_k"] for result in rest)]
     by_greedy = not ks or all(result.get("greedy") is not None for result in results.values())
+    stand_ins = [name for name, result in results.items() if by_greedy and _has_only_samples(result)]
+    results = {
+        name: _use_samples_as_greedy(result) if name in stand_ins else result for name, result in results.items()
+    }
 
     common_ids, scope = _find_common_tasks(results, needs_greedy=by_greedy, needs_samples=bool(ks))
     narrowed = {name: _recompute(result, common_ids or _list_unseen(result)) for name, result in results.items()}
@@ -82,10 +87,33 @@ def rank_results(results: Results, files: Mapping[str, Path]) -> Ranking:
         results={name: narrowed[name] for name in ranked},
         ks=ks,
         scope=scope,
-        warnings=_list_warnings(results, files),
+        warnings=[*_list_warnings(results, files), *(_describe_stand_in(name, results[name]) for name in stand_ins)],
         verdict=_describe_lead(narrowed, best, others, by_greedy) if common_ids else "",
         differences=differences,
     )
+
+
+def _has_only_samples(result: Result) -> bool:
+    """Whether its answers come from a file, which does not say how they were decoded."""
+    problems = get_problems(result).values()
+    return bool(problems) and all(problem["greedy"] is None for problem in problems)
+
+
+def _use_samples_as_greedy(result: Result) -> Result:
+    """Give each task the mean score of its answers as its greedy score, to pair it with a greedy result."""
+    problems = {}
+    for id_, problem in get_problems(result).items():
+        score = None
+        if problem["samples"]:
+            score = fmean(problem["rewards"]) if problem.get("rewards") else problem["passed"] / problem["samples"]
+        problems[id_] = problem | {"greedy": score}
+    return result | {"problems": problems}
+
+
+def _describe_stand_in(name: str, result: Result) -> str:
+    has_several = any(problem["samples"] > 1 for problem in get_problems(result).values())
+    stand_in = "the mean of each task's answers" if has_several else "each task's one answer"
+    return f"{name} has answers from a file, so {stand_in} counts as its greedy one."
 
 
 def _find_common_tasks(results: Results, needs_greedy: bool, needs_samples: bool) -> tuple[list[str], str]:

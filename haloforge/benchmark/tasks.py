@@ -19,7 +19,9 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.data.grouping import take_with_groups
 from haloforge.data.questions import ShownDatabase, read_questions
+from haloforge.data.retrieval import add_nearest_docs
 from haloforge.evaluation.verifier_settings import build_verifier_arguments, list_verifier_languages
+from haloforge.jobs.preparation.baselines import read_named_docs
 from haloforge.jobs.preparation.run_store import list_named_files
 from haloforge.jobs.preparation.tasks import find_task_file, make_bad_rows, read_tasks, read_tasks_for
 from haloforge.judge.api.importers import is_hub_name, name_source
@@ -55,6 +57,7 @@ class TaskReader:
     few_shot: str | None = None
     group_with: str | None = None
     database: ShownDatabase | None = None
+    docs: Sequence[str] = ()
 
     @property
     def name(self) -> str:
@@ -71,10 +74,13 @@ class TaskReader:
         sources = {str(number): digest_source(name) for number, name in enumerate(names) if name}
         reading = self._describe_reading([source.name for source in sources.values()])
 
+        sections = read_named_docs(self.docs) if self.docs else []
+
+        hidden = continued.read_hidden_fields() if continued else ()
         parts = read_store(continued.path, sources, reading) if continued else None
         is_new = parts is None
         if parts is None:
-            parts = self._import(continued.read_hidden_fields() if continued else (), with_examples=not run)
+            parts = self._import(hidden, with_examples=not run)
 
         tasks = {task.id: task for task in map(read_row, parts["tasks"])}
         examples = list(map(read_row, parts["examples"]))
@@ -82,9 +88,12 @@ class TaskReader:
         store = partial(write_store, sources=sources, reading=reading, parts=parts, named_files=named_files)
 
         if run:
-            tasks = add_own_answers(tasks, run)
+            tasks = add_own_answers(tasks, run, hidden)
         elif self.few_shot:
-            tasks = add_examples(tasks, examples)
+            tasks = add_examples(tasks, examples, hidden)
+        if sections:
+            tasks = add_nearest_docs(tasks, sections, self.config.generation.system_prompt)
+
         (found,) = parts["found"]
         return BenchmarkTasks(tasks, found["groups"], found["left_out"], store if is_new else None)
 

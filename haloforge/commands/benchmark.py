@@ -77,7 +77,11 @@ def run(
     no_values: NoValues = False,
     limit: Limit = None,
     few_shot: Annotated[
-        str | None, typer.Option(help="tasks with reference solutions, or a run folder; each prompt gets two examples")
+        str | None,
+        typer.Option(help="tasks with reference solutions, or a run folder; each prompt gets the three nearest"),
+    ] = None,
+    docs: Annotated[
+        list[str] | None, typer.Option(help="file or folder of docs; each prompt gets the nearest sections; repeatable")
     ] = None,
     group_with: GroupWith = None,
     verifier: Verifier = None,
@@ -125,7 +129,9 @@ def run(
 
         if not server:
             settings = inherit_languages(settings, model or filter(None, [settings.start_point]))
-        reader = TaskReader(settings, limit, few_shot, group_with, choose_database(database, tables, no_values))
+        reader = TaskReader(
+            settings, limit, few_shot, group_with, choose_database(database, tables, no_values), docs or ()
+        )
         measure_and_print(
             settings,
             reader.name,

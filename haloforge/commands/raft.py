@@ -50,6 +50,9 @@ Tools = Annotated[
     list[str] | None, typer.Option(help="a tool that the model may call: python, sql, run, or your file.py; repeatable")
 ]
 Environment = Annotated[str | None, typer.Option(help="your environment, as for TRL: file.py:Name")]
+Docs = Annotated[
+    list[str] | None, typer.Option(help="docs of your library, to test them in the prompt against training; repeatable")
+]
 Objective = Annotated[str | None, typer.Option(help=f"raft, rloo or grpo ({DEFAULTS.raft.objective})")]
 LoraRank = Annotated[int | None, typer.Option(help=f"rank of a new adapter ({DEFAULTS.lora.r})")]
 Output = Annotated[str | None, typer.Option(help=f"run folder ({DEFAULTS.output_dir})")]
@@ -95,6 +98,7 @@ def train(
     verifier: Verifier = None,
     tools: Tools = None,
     environment: Environment = None,
+    docs: Docs = None,
     output: Output = None,
     until: Until = None,
     hours: Hours = None,
@@ -132,6 +136,7 @@ def train(
         "verifier.type": verifier,
         "episodes.tools": tools or None,
         "episodes.environment": environment,
+        "evaluation.docs": docs or None,
         "raft.num_cycles": cycles,
         "raft.objective": objective,
         "lora.r": lora_rank,

@@ -380,6 +380,10 @@ class EvaluationBlock(Block):
     """Measures general skill before and after training, on up to 80 built-in tasks. If the selected checkpoint has
     clearly lost it, a healthier one that is as good in validation is delivered (docs/guides/training.md#replay).
     auto: on if the run trains on references of code tasks."""
+    docs: str | tuple[str, ...] | None = None
+    """Files or folders with the docs of the library or language. The starting model is also tested with their nearest
+    sections in its prompt (docs/guides/evaluation.md#a-run-on-a-library-measures-both). Unset: those that the rows
+    name."""
 
 
 class RaftEarlyStoppingBlock(Block):

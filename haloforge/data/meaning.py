@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import ast
 import re
+from collections.abc import Iterable
 from functools import cached_property
 
 from haloforge.core.records import Task
-from haloforge.data.likeness import normalise_text
+from haloforge.data.likeness import MIN_SIMILARITY, jaccard_similarity, list_ngrams, normalise_text
 from haloforge.data.solutions import anonymise_solution, read_solution
 from haloforge.judge.api.answers import parse_language, parse_python
 from haloforge.judge.api.tasks import EVALUATION_KEY, get_family, get_kind, get_subject
@@ -91,6 +92,23 @@ class Meaning:
         if task.cases:
             return {" ".join(case.stdin.split()): normalise_text(case.expected_stdout) for case in task.cases}
         return _read_assertions(task.tests)
+
+
+class KnownTasks:
+    """Recognises the near-duplicates among tasks that arrive one by one."""
+
+    def __init__(self, tasks: Iterable[Task] = ()) -> None:
+        self._known = [(list_ngrams(task.text), Meaning(task)) for task in tasks]
+
+    def add_if_new(self, task: Task) -> bool:
+        """Add the task unless it is a near-duplicate of a known one, and return whether it was added."""
+        ngrams = list_ngrams(task.text)
+        meaning = Meaning(task)
+        alike = (known for other, known in self._known if jaccard_similarity(ngrams, other) >= MIN_SIMILARITY)
+        is_new = all(map(meaning.differs_from, alike))
+        if is_new:
+            self._known.append((ngrams, meaning))
+        return is_new
 
 
 def _read_assertions(tests: str) -> dict[str, str]:

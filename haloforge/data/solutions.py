@@ -7,13 +7,18 @@ comes without a grammar, its field names and literals count as names too.
 from __future__ import annotations
 
 import ast
+import logging
 import re
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
+from typing import TypeVar
 
 from haloforge.core.records import Task
 from haloforge.judge.api.answers import LEXED_LANGUAGES, extract_code, parse_language, parse_python
 from haloforge.judge.api.importers import add_solution
+
+log = logging.getLogger("haloforge")
 
 _TOKEN = re.compile(r""""(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|\d+(?:\.\d+)?|\w+|\S""")
 _FIELD_OR_VARIABLE = re.compile(r"(?<=[.$])(\w+)\b(?!\s*\()|\b(\w+)\s*(?::(?!:)|=(?!=))")
@@ -21,13 +26,23 @@ _FIELD_OR_VARIABLE = re.compile(r"(?<=[.$])(\w+)\b(?!\s*\()|\b(\w+)\s*(?::(?!:)|
 _DECLARED = re.compile(r"[\w>*&\]]\s+[*&]?(\w+)\s*(?=[,);])")
 """Matches the name in `int count,`."""
 _BINDINGS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef, ast.ExceptHandler)
+_Key = TypeVar("_Key")
 
 
-def find_twins(held_out: Mapping[str, Task], training: Iterable[Task]) -> dict[str, bool]:
+def find_twins(held_out: Mapping[_Key, Task], training: Iterable[Task]) -> dict[_Key, bool]:
     """Return, for each held-out task with a solution, whether that equals a training solution but for names."""
-    trained = set(map(anonymise_solution, training))
     solutions = {id_: anonymise_solution(task) for id_, task in held_out.items()}
+    trained = set(map(anonymise_solution, training)) if any(solutions.values()) else set()
     return {id_: solution in trained for id_, solution in solutions.items() if solution}
+
+
+def report_twins(training: Iterable[Task], held_out: Mapping[str, Collection[Task]]) -> None:
+    """Say how many tasks of each set a model can solve by copying a training solution. They are no leaks, and stay."""
+    tasks = {(name, index): task for name, members in held_out.items() for index, task in enumerate(members)}
+    twins = Counter(name for (name, _), has_twin in find_twins(tasks, training).items() if has_twin)
+    if twins:
+        counts = ", ".join(f"{count} of {len(held_out[name])} in {name}" for name, count in twins.items())
+        log.info("held-out tasks whose solution equals a training solution but for names: %s", counts)
 
 
 def anonymise_solution(task: Task) -> str:

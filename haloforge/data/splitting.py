@@ -15,6 +15,7 @@ from pathlib import Path
 from haloforge.core.records import Task
 from haloforge.data.grouping import group_tasks, write_question
 from haloforge.data.overlap import assign_groups
+from haloforge.data.solutions import report_twins
 from haloforge.judge.api.importers import parse_for_grouping, parse_task
 from haloforge.judge.api.tasks import Row, get_family, get_kind
 
@@ -38,7 +39,12 @@ def split_rows(rows: Sequence[Row], folder: Path, shares: Sequence[float], seed:
     # A group is named after its first question, so that rows of other groups do not change its place in the draw.
     names: dict[int, str] = {}
     families = [names.setdefault(group, write_question(task)) for group, task in zip(groups, tasks, strict=True)]
-    return assign_groups(families, shares, seed)
+    parts = assign_groups(families, shares, seed)
+
+    training = [task for task, part in zip(tasks, parts, strict=True) if part == TRAINING]
+    held_out = [task for task, part in zip(tasks, parts, strict=True) if part != TRAINING]
+    report_twins(training, {"all": held_out})
+    return parts
 
 
 def split_mined_rows(

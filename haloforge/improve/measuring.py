@@ -188,4 +188,5 @@ def _read_test_tasks(folder: ImproveFolder, config: RaftConfig, output: Path) ->
 
 def _read_few_shot_tasks(folder: ImproveFolder, config: RaftConfig, output: Path) -> Benchmark:
     benchmark = _read_test_tasks(folder, config, output)
-    return replace(benchmark, tasks=add_examples(benchmark.tasks, read_part(config, folder.train).values()))
+    solved = read_part(config, folder.train).values()
+    return replace(benchmark, tasks=add_examples(benchmark.tasks, solved, benchmark.folder.read_hidden_fields()))

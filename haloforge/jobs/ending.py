@@ -9,6 +9,7 @@ from typing import Any
 
 from haloforge.core.launch import Launch, format_command
 from haloforge.page import findings
+from haloforge.page.baselines import describe_baselines
 from haloforge.page.samples import SampleIndex
 from haloforge.page.summary import judge_run
 from haloforge.progress.listeners import LOG_FILE, RESTART_NOTICE
@@ -33,6 +34,7 @@ def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> li
     lines = [f"{finding.word}: {finding.reason}"]
     if skill := describe_kept_skill(statistics):
         lines.append(skill)
+    lines += describe_baselines(statistics, samples)
     cause = None if state == "running" else _explain(run, config, finding, samples)
     if cause:
         lines.append(f"likely cause: {cause}")

@@ -91,6 +91,8 @@ async def set_up_run(
         general = _choose_general_tasks(config, prepared)
         general_prompt_tokens = general.longest_tokens - config.generation.max_new_tokens
         longest_prompt_tokens = max(prepared.first_prompt.longest_tokens, general_prompt_tokens)
+        if prepared.baselines:
+            longest_prompt_tokens = max(longest_prompt_tokens, prepared.baselines.longest_tokens)
         sizes = prepared.first_prompt.sizes
         plan = await plan_cluster(
             cluster, config, prepared.start.base_dir, prepared.every_task, longest_prompt_tokens, sizes
@@ -155,6 +157,7 @@ async def set_up_run(
             episodes=EpisodeGenerator(actors.generator, tools, config, start.base_dir) if tools else None,
             general=general,
             general_grader=general_grader,
+            baselines=prepared.baselines,
         )
         sheet.book_remainder(None)
         yield run

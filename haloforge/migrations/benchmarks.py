@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from haloforge.migrations.fixed_examples import NEAREST_EXAMPLES
 from haloforge.migrations.format import Files, Record
 from haloforge.migrations.settings import upgrade_stored_settings
 
@@ -57,7 +58,7 @@ def samples_to_2(record: Record, files: Files) -> None:
     if "prompt_digests" not in record:
         _convert_identity(record, files)
     record["prompts"] = _UNRECORDED  # format 1 hashed them in another way
-    record["hidden_fields"] = ["language", "system", "context", "choices", "values"]
+    record["hidden_fields"] = ["language", "system", "context", "choices", "values", NEAREST_EXAMPLES]
 
     if "start" in record["model"]:
         form = upgrade_stored_settings(record["prompt_form"])

@@ -10,6 +10,7 @@ from haloforge.config import RaftConfig, find_changed_values
 from haloforge.core.secrecy import select_shown_settings
 from haloforge.core.strict_yaml import format_yaml
 from haloforge.page import curves
+from haloforge.page.baselines import describe_baselines
 from haloforge.page.findings import (
     BETTER,
     BETTER_AT_A_COST,
@@ -58,7 +59,7 @@ def summarise_run(statistics: Statistics, config: dict[str, Any], samples: Sampl
     return {
         "about": " · ".join(_list_facts(statistics, config)),
         "finding": asdict(judge_run(statistics, samples)),
-        "notes": list(_list_notes(statistics)),
+        "notes": [*describe_baselines(statistics, samples), *_list_notes(statistics)],
         "measured": measured_cycles,
         "shows_rewards": has_reward_function(statistics),
         "held_out": [{"name": name, "curves": curves.smooth_curves(points)} for name, points in curves_by_set.items()],

@@ -11,6 +11,7 @@ from haloforge.benchmark.forms import add_examples, add_own_answers
 from haloforge.benchmark.own_answers import read_own_answers
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
+from haloforge.migrations.fixed_examples import NEAREST_EXAMPLES
 from tests.support import fake_references
 from tests.support.cli import app
 from tests.support.fake_runs import TRAINED, Following, make_run, play
@@ -21,15 +22,50 @@ def task(name, category, reference=None):
     return Task(name, f"Task {name}.", "python", reference=reference, metadata={"category": category})
 
 
-def test_a_task_gets_two_short_examples_of_its_own_category_and_never_itself():
+def test_a_benchmark_that_began_with_fixed_examples_keeps_them():
     measured = {name: task(name, name[0], "secret") for name in ("a1", "a2", "c1")}
     solved = [task(f"{kind}-{n}", kind, "x" * n) for kind in "ab" for n in (1, 2, 50, 60)]
-    asked = add_examples(measured, [*measured.values(), task("a-0", "a"), *solved])
+    asked = add_examples(measured, [*measured.values(), task("a-0", "a"), *solved], [NEAREST_EXAMPLES])
     assert {turn.text for turn in asked["a1"].before[::2]} == {"Task a-1.", "Task a-2."}
     assert {turn.text for turn in asked["a1"].before[1::2]} == {"```python\nx\n```", "```python\nxx\n```"}
     assert (asked["a2"].before, asked["a2"].text, len(asked["c1"].before)) == (asked["a1"].before, "Task a2.", 4)
     with pytest.raises(BadInput, match="--few-shot needs tasks with"):
         add_examples(measured, measured.values())
+
+
+def test_each_task_gets_the_three_nearest_examples_and_never_itself():
+    words = ["red fish", "green bird", "red fish swims", "blue stone", "red car", "red fish swims upstream"]
+    solved = [Task(text, f"Print {text}.", "python", reference=f"print({text!r})") for text in words]
+    measured = {task.id: task for task in solved[-1:]}
+    (asked,) = add_examples(measured, solved).values()
+    assert [turn.text for turn in asked.before[::2]] == ["Print red car.", "Print red fish.", "Print red fish swims."]
+    assert asked.before[-1].text == "```python\nprint('red fish swims')\n```"
+
+
+def test_the_command_shows_the_nearest_docs_and_pairs_a_greedy_result_with_a_files_answers(tmp_path, home, service):
+    topics = ("apples", "bridges", "clouds")
+    (tmp_path / "docs.md").write_text("".join(f"# On {name}\n\n{f'All about {name}. ' * 120}\n\n" for name in topics))
+    rows = [{"id": name, "prompt": f"How many {name}?", "answer": "7"} for name in topics]
+    (tmp_path / "tasks.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    (tmp_path / "answers.jsonl").write_text(
+        "".join(json.dumps({"id": id_, "completion": "8"}) + "\n" for id_ in topics)
+    )
+    service.answer = lambda request: "7"
+
+    def run(*arguments):
+        done = CliRunner().invoke(app, ["benchmark", *map(str, arguments)], catch_exceptions=False)
+        assert done.exit_code == 0, done.output
+        return " ".join(done.output.split())
+
+    command = ("run", "--tasks", tmp_path / "tasks.jsonl", "--output")
+    run(*command, tmp_path / "docs.json", "--url", service.url, "--model=m", "--docs", tmp_path / "docs.md")
+    for system, question in (request["messages"] for request in service.asked[-3:]):
+        assert [name in system["content"] for name in topics] == [name in question["content"] for name in topics]
+
+    run(*command, tmp_path / "file.json", "--answers", tmp_path / "answers.jsonl")
+    report = run("compare", tmp_path / "file.json", tmp_path / "docs.json")
+    assert "Ranked over 3 of 3 tasks" in report
+    assert "greedy: 3 won, 0 lost" in report
 
 
 def finish_run(path, **raft):
@@ -113,7 +149,7 @@ def test_the_command_shows_a_runs_answers_and_reports_the_human_fixes(tmp_path, 
     assert done.exit_code == 0, done.output
 
     answers = [message["content"] for message in service.asked[-1]["messages"] if message["role"] == "assistant"]
-    assert [answer.split()[0] for answer in answers] == ["good", "good"]
+    assert [answer.split()[0] for answer in answers] == ["good"] * 3
     result = json.loads((tmp_path / "result.json").read_text())
     assert (result["greedy"], result["human_fix"]) == (1.0, 0.5)
     assert "human_fix: the greedy answer is the fix" in done.output

@@ -466,6 +466,7 @@ TABLES = [
 CHANGES = [pytest.param(*way, *row, id=f"{way[0].__name__}-{row[0]}") for *way, rows in TABLES for row in rows.items()]
 ELSEWHERE = {
     **dict.fromkeys(("replay.own_answers", "evaluation.forgetting"), "run/loop/test_forgetting.py"),
+    "evaluation.docs": "jobs/test_baselines.py",
     **dict.fromkeys(("raft.min_references", "evaluation.functions"), "improve/test_improve.py"),
     **dict.fromkeys(("raft.clip_low", "raft.clip_high", "raft.clip_cap"), "run/objectives/test_objectives.py"),
     **dict.fromkeys(("episodes.tools", "episodes.environment"), "benchmark/test_served_episodes.py"),

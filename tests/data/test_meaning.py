@@ -6,6 +6,7 @@ import pytest
 
 from haloforge.core.records import Case, Origin, Task
 from haloforge.data.grouping import find_near_duplicates, group_tasks
+from haloforge.data.meaning import KnownTasks
 from haloforge.data.solutions import find_twins
 
 QUESTION = (
@@ -27,7 +28,7 @@ INTERSECTION = ask("intersection", "intersection", "first & second", "({1}, {2})
 def are_near_duplicates(a, b):
     first, second = group_tasks([a, b])
     is_leak = bool(find_near_duplicates([a], [b]))
-    assert is_leak == (first == second)
+    assert is_leak == (first == second) != KnownTasks([b]).add_if_new(a)
     return is_leak
 
 

@@ -18,7 +18,7 @@ from haloforge.data.audit import audit
 from haloforge.data.generating.backends import Backend, TokenBudget
 from haloforge.data.generating.rejections import Rejections
 from haloforge.data.generating.topics import TopicSpec
-from haloforge.data.likeness import MIN_SIMILARITY, jaccard_similarity, list_ngrams
+from haloforge.data.meaning import KnownTasks
 from haloforge.judge.api.answers import LANGUAGES, extract_code
 from haloforge.judge.api.importers import parse_prompt
 from haloforge.judge.api.tasks import format_prompt_row
@@ -116,7 +116,7 @@ class TrainingDataGenerator:
         # Resume: skip the requests that an earlier command has kept or rejected.
         rows = list(kept_file.read())
         done = {str(row.get("wish")) for row in (*rows, *rejected_file.read())}
-        known_ngrams = [list_ngrams(str(row["prompt"])) for row in rows]
+        known = KnownTasks(map(parse_prompt, rows))
         generated = Generated(spent=replace(self._budget))
         requests = self.wishes()[: self.limit]
         pending = [request for request in requests if request.name not in done]
@@ -138,10 +138,8 @@ class TrainingDataGenerator:
 
             try:
                 row = await asyncio.to_thread(self._task, reply.text, request)
-                ngrams = list_ngrams(row["prompt"])
-                if any(jaccard_similarity(ngrams, other) >= MIN_SIMILARITY for other in known_ngrams):
+                if not known.add_if_new(parse_prompt(row)):
                     raise BadInput("nearly the same task is there already")
-                known_ngrams.append(ngrams)
                 kept_file.append(row)
                 generated.kept += 1
                 stage.solved += 1

@@ -33,7 +33,7 @@ from haloforge.data.generating import get_backend
 from haloforge.data.generating.backends import MAX_REPLY_TOKENS, Backend, TokenBudget
 from haloforge.data.generating.local_backend import LocalBackend
 from haloforge.data.generating.rejections import Rejections
-from haloforge.data.overlap import find_leaks
+from haloforge.data.grouping import find_near_duplicates
 from haloforge.evaluation.grading import Grader, LocalVerifier
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.sampling import RolloutRunner
@@ -86,10 +86,7 @@ def find_teacher(backend: str, model: str | None, url: str | None) -> Backend:
 
 def choose_tasks(tasks: Sequence[Task], held_out: Sequence[Task], left_out: Counter[str]) -> list[Task]:
     """Return the tasks that a teacher may be asked, and count the others by reason in `left_out`."""
-    held_out_texts = [(task.id, get_subject(task)) for task in held_out]
-    leaks = {
-        leak.text_index for leak in find_leaks([get_subject(task) for task in tasks], held_out_texts, one_author=True)
-    }
+    leaks = {leak.text_index for leak in find_near_duplicates(tasks, held_out, get_subject)}
     held_out_functions = set(map(get_family, held_out)) - {""}
 
     chosen = []

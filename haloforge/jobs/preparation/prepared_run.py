@@ -26,6 +26,7 @@ from haloforge.model.checkpoint import StartPoint
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import Split, make_split
 from haloforge.run.folders.task_store import Source
+from haloforge.run.loop.baselines import Baselines
 from haloforge.run.loop.sources.curriculum import Curriculum, choose_curriculum
 from haloforge.run.loop.training_tasks import TrainingTasks
 from haloforge.run.provenance import describe_measurement
@@ -69,6 +70,8 @@ class PreparedRun:
     fields: FieldReport = field(default_factory=FieldReport)
     """What the import has made of each field of the rows."""
     replay_rows: Sequence[SftRow] = ()
+    baselines: Baselines | None = None
+    """None unless the run is on a library or a language."""
 
     @cached_property
     def training(self) -> dict[str, Task]:
@@ -124,6 +127,8 @@ class PreparedRun:
         run["left_out"] = self.left_out or run["left_out"]
         if self.history or self.start.adapter_dir:
             run["start"] = str(self.start.folders[-1])
+        if self.baselines:
+            self.baselines.record(folder)
 
         has_history = run["identity"] and (folder.path / HISTORY_FILE).exists()
         if not (has_history and self.matches_stored_tasks(run["identity"])):

@@ -14,10 +14,12 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.data.history import Role, convert_row
+from haloforge.data.solutions import report_twins
 from haloforge.demo.folder import DemoFolder, DemoStart
 from haloforge.evaluation.verifier_settings import build_verifier_arguments, list_verifier_languages
 from haloforge.hardware.packages import RUN_PACKAGES, require_packages
 from haloforge.jobs.preparation.ancestors import read_history
+from haloforge.jobs.preparation.baselines import prepare_baselines
 from haloforge.jobs.preparation.commits import pin_data_sets
 from haloforge.jobs.preparation.initial_tasks import InitialTasks
 from haloforge.jobs.preparation.lengths import check_lengths, fit_answer_length
@@ -27,7 +29,12 @@ from haloforge.jobs.preparation.prepared_run import PreparedRun
 from haloforge.jobs.preparation.references import collect_references
 from haloforge.jobs.preparation.replay import make_replay_examples, read_replay_rows
 from haloforge.jobs.preparation.run_store import digest_sources, read_inputs
-from haloforge.jobs.preparation.split import add_missing_groups, drop_ids, find_unused, separate_validation
+from haloforge.jobs.preparation.split import (
+    add_missing_groups,
+    drop_ids,
+    find_unused,
+    separate_validation,
+)
 from haloforge.jobs.preparation.start import (
     find_resumed_start,
     find_start,
@@ -59,7 +66,7 @@ from haloforge.judge.api.verifiers import check_ready, find_refused, format_reas
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.project_form import apply_form, decide_form, set_form
 from haloforge.model.prompt_format import read_prompt_format
-from haloforge.run.folders.run import TEST_SET, RunFolder
+from haloforge.run.folders.run import TEST_SET, VALIDATION_SET, RunFolder
 from haloforge.run.folders.statistics import RunRecord, get_provenance, make_statistics
 from haloforge.run.objectives import find_objective
 from haloforge.run.provenance import find_changed_scoring
@@ -139,7 +146,7 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     ]
     max_tokens = first_prompt.longest_tokens + config.generation.max_new_tokens
     replay_rows = stored.replay_rows if stored else read_replay_rows(config, held_out_tasks, prepared.hidden_fields)
-    return replace(
+    prepared = replace(
         prepared,
         first_prompt=first_prompt,
         project_form=config.generation.project_form,
@@ -148,6 +155,7 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
         references=collect_references(config, start, prepared.training, stored.teacher_answers if stored else ()),
         as_read=_sort_by_role(prepared, as_read, replay_rows),
     )
+    return replace(prepared, baselines=prepare_baselines(config, prepared, sources, resumed))
 
 
 def _begin(config: RaftConfig, demo: DemoFolder | None, resumed: RunFolder | None) -> PreparedRun:
@@ -208,6 +216,9 @@ def _import_tasks(config: RaftConfig, demo: DemoFolder | None, resumed: RunFolde
             {*split["unused"], *find_unused(split, {id_: name_function(unworded.tasks[id_]) for id_ in prepared.tasks})}
         )
     add_missing_groups(split, prepared.validation, prepared.held_out)
+    if demo is None and not stored_split:
+        sets = {VALIDATION_SET: prepared.validation, **prepared.test_sets}
+        report_twins(prepared.training.values(), {name: members.values() for name, members in sets.items()})
     return prepared, as_read
 
 

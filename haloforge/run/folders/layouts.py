@@ -85,6 +85,7 @@ RAFT = Layout(
         "cycle_[0-9]*",
         "scaled_[0-9]*",
         EARLIER_REWARDS_FOLDER,
+        "docs_sections.jsonl",
         "forecast.json",
         "progress.json",
         "stored_tasks.jsonl",

@@ -25,6 +25,7 @@ from haloforge.progress.time_sheet import TimeSheet
 from haloforge.run.folders import layouts
 from haloforge.run.folders.output import CONFIG_FILE, OutputFolder
 from haloforge.run.folders.statistics import (
+    BaselineName,
     Checkpoint,
     CycleEntry,
     Statistics,
@@ -52,6 +53,10 @@ VALIDATION_FILES = RolloutFiles("validation_samples", "validation_verified")
 FORECAST_FILES = RolloutFiles("forecast_samples", "forecast_verified")
 GENERAL_FILES = RolloutFiles("general_samples", "general_verified")
 REPLAY_FILES = RolloutFiles("replay_samples", "replay_verified")
+BASELINE_FILES: dict[BaselineName, RolloutFiles] = {
+    "examples": RolloutFiles("with_examples_samples", "with_examples_verified"),
+    "docs": RolloutFiles("with_docs_samples", "with_docs_verified"),
+}
 VALIDATION_SET = "validation"
 """A held-out set of this name is used for validation, so that no training prompts need to be set aside."""
 TEST_SET = "heldout"

@@ -207,6 +207,21 @@ class GeneralPlan(TypedDict):
     """How many tasks are answered for the check and for replay. Absent if there is none."""
 
 
+BaselineName = Literal["examples", "docs"]
+"""What a prompt shows: the nearest solved training tasks, or the nearest sections of the docs."""
+
+
+class BaselineRecord(TypedDict):
+    """`run.baselines` in raft_statistics.json: what a run on a library or a language sets beside its trained model."""
+
+    prompts: list[BaselineName]
+    """The prompts for which it has material."""
+    scores: dict[BaselineName, dict[str, float]]
+    """The starting model's score with each of them, by test task. A time limit may leave tasks out."""
+    has_twin: dict[str, bool]
+    """By test task with a solution, whether that equals a training solution but for names."""
+
+
 class CheckpointEntry(HeldOutFigures, total=False):
     """One entry of `checkpoints` in raft_statistics.json: a model that was saved and validated."""
 
@@ -354,6 +369,7 @@ class RunRecord(TypedDict):
     evaluated: dict[str, int]
     """By set, the number of its tasks that are evaluated, where a time limit has cut it."""
     general: NotRequired[GeneralPlan]
+    baselines: NotRequired[BaselineRecord]
     interval: NotRequired[int]
     """The number of samples between two validations."""
     criterion: NotRequired[str]

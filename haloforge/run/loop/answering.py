@@ -23,7 +23,7 @@ from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.loop.monitor import Monitor
 from haloforge.run.loop.weight_sync import WeightSync
 
-StageName = Literal["validate", "evaluate", "replay", "general"]
+StageName = Literal["validate", "evaluate", "replay", "general", "baseline"]
 
 
 @dataclass(frozen=True)

@@ -126,7 +126,7 @@ class Evaluator:
         if not (num_cycles or settings.every) or cycle % (settings.every or 1):
             return False
 
-        is_asked_for = settings != EvaluationBlock() and not self.curriculum.is_trial(cycle)
+        is_asked_for = settings != EvaluationBlock(docs=settings.docs) and not self.curriculum.is_trial(cycle)
         return is_asked_for or self._is_cheap(1, self.curriculum.count_samples(cycle)) or self._can_afford()
 
     def _is_cheap(self, answers: int, cycle_size: int) -> bool:

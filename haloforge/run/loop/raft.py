@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from haloforge.config.deadline import TimeIsUp
 from haloforge.run.folders.statistics import Statistics, is_scoring_again
+from haloforge.run.loop.baselines import measure_baselines
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.cycle_statistics import describe_update
 from haloforge.run.loop.diagnostics import warn_of_trouble
@@ -53,6 +54,7 @@ async def measure_start(run: RaftRun) -> None:
     await run.checkpoints.validate_start()
     await run.evaluator.complete_cycle(0)
     await run.forgetting.measure_start()
+    await measure_baselines(run.baselines, run.evaluated_tasks.test_tasks, run.answering, run.folder)
 
 
 async def measure_selected(run: RaftRun) -> None:

@@ -19,6 +19,7 @@ from haloforge.core.files import format_json_line, write_text
 from haloforge.judge.api.provenance import Changes, Provenance, record_data_files
 from haloforge.run.folders.layouts import EARLIER_REWARDS_FOLDER
 from haloforge.run.folders.run import (
+    BASELINE_FILES,
     EVALUATION_FILES,
     FORECAST_FILES,
     GENERAL_FILES,
@@ -82,7 +83,7 @@ def _set_aside_outdated(folder: RunFolder, changes: Changes) -> None:
     into = folder.path / EARLIER_REWARDS_FOLDER / str(len(earlier_changes) + 1)
     into.mkdir(parents=True, exist_ok=True)
 
-    held_out_files = (VALIDATION_FILES, EVALUATION_FILES, FORECAST_FILES, GENERAL_FILES)
+    held_out_files = (VALIDATION_FILES, EVALUATION_FILES, FORECAST_FILES, GENERAL_FILES, *BASELINE_FILES.values())
     _move_files(folder, [kind.verdicts for kind in held_out_files], into)
     _remove_unused_rows(folder, open_cycle, TRAINING_FILES.verdicts, into)
     if changes.outdates_answers:
@@ -100,6 +101,8 @@ def _forget_figures(folder: RunFolder) -> None:
     tested += [get_checkpoint(entry) for entry in statistics["checkpoints"] if get_whole_figures(entry)]
     statistics["run"]["to_score_again"] = [*statistics["run"].get("to_score_again", []), *tested]
     statistics["run"]["is_open"] = True
+    if "baselines" in statistics["run"]:
+        statistics["run"]["baselines"]["scores"] = {}
 
     entries: list[Any] = [*statistics["cycles"], *statistics["checkpoints"]]
     for entry in entries:

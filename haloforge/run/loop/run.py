@@ -27,6 +27,7 @@ from haloforge.run.folders.statistics import REWARD
 from haloforge.run.folders.task_excerpts import write_excerpts
 from haloforge.run.loop import resuming
 from haloforge.run.loop.answering import Answering
+from haloforge.run.loop.baselines import Baselines
 from haloforge.run.loop.checkpoints import Checkpoints
 from haloforge.run.loop.cycle import Cycle
 from haloforge.run.loop.cycle_display import CycleDisplay
@@ -90,6 +91,8 @@ class RaftRun:
     general: GeneralTasks = field(default_factory=GeneralTasks)
     general_grader: Grader | None = None
     """Verifies answers to the general tasks. None: the run's own verifier does."""
+    baselines: Baselines | None = None
+    """What a run on a library or a language sets beside its trained model."""
 
     @cached_property
     def num_cycles(self) -> int | None:

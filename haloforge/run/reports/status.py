@@ -155,6 +155,8 @@ class RunStatus:
         selected |= {"validation": validation, "eval": test_figures}
         if entry and "general" in entry:
             selected |= {"general": entry["general"], "percent": best.percent}
+        if "baselines" in self.statistics["run"]:
+            selected["baselines"] = self.statistics["run"]["baselines"]
         return selected
 
     def _warn_of_silence(self) -> list[str]:

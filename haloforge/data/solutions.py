@@ -110,7 +110,7 @@ def _is_without_effect(node: object) -> bool:
 
 def _resolve_imports(tree: ast.Module) -> dict[str, str]:
     """Return the full name for each name that an import binds."""
-    full_names = {}
+    full_names: dict[str, str] = {}
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             full_names |= {alias.asname: alias.name for alias in node.names if alias.asname}

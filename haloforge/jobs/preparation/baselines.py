@@ -113,7 +113,9 @@ def _find_sections(
 
 
 def _list_docs(task: Task) -> list[str]:
-    named = task.metadata.get("docs")
+    """A row's other fields are its task's metadata, so its own `metadata` is one of them."""
+    nested = task.metadata.get("metadata")
+    named = task.metadata.get("docs") or (nested.get("docs") if isinstance(nested, dict) else None)
     names = named if isinstance(named, list) else [named]
     return [name for name in names if name and isinstance(name, str) and len(name) < 256 and "\n" not in name]
 

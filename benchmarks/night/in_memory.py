@@ -26,7 +26,7 @@ from haloforge.run.folders.statistics import SAMPLES_PER_REFERENCE, Checkpoint
 from haloforge.run.loop.collapse import find_collapse
 from haloforge.run.loop.decisions import Candidate, Lineage, choose_interval, is_validation_due
 from haloforge.run.loop.sources.curriculum import MAX_CYCLES
-from haloforge.run.loop.sources.references import MAX_UPDATE_REFERENCES
+from haloforge.run.loop.sources.references import count_update_references
 from haloforge.stats.paired_gain import Scores, estimate_gain, number_groups
 
 
@@ -94,7 +94,7 @@ class Night:
 
     def train_on_references(self) -> None:
         for _ in range(MAX_CYCLES):
-            updates = math.ceil(self.training_tasks / MAX_UPDATE_REFERENCES)
+            updates = math.ceil(self.training_tasks / count_update_references(self.training_tasks))
             size = self.training_tasks // updates
             for number in range(1, updates + 1):
                 self.samples += SAMPLES_PER_REFERENCE * size

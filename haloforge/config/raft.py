@@ -252,9 +252,9 @@ class TrainingBlock(OptimizerBlock):
     gradient_accumulation_steps: Positive = 1
     """Batches per optimizer step."""
     learning_rate: LearningRate = recipe.LEARNING_RATES["lora"]
-    """Learning rate; see also refining_rate and raft.lr_decay. A rate that you set is used by every objective and
-    after SFT. The methods sparse and full get a tenth of this default. Lower it if kinds of tasks that you do not train
-    on get worse."""
+    """Learning rate; see also refining_rate and raft.lr_decay. If unset, an adapter's SFT epochs use 6e-4. A rate that
+    you set is used by every objective, in SFT and after it. The methods sparse and full get a tenth of this default.
+    Lower it if kinds of tasks that you do not train on get worse."""
     refining_rate: LearningRate | None = None
     """The learning rate that replaces learning_rate after SFT epochs, with rloo and grpo, and once `raft.refine` takes
     effect; unset: the learning_rate that you set, or else a quarter of its default."""
@@ -362,9 +362,9 @@ class EvaluationBlock(Block):
     """Share of the run's tasks that becomes the test set, if none is named; unset: a tenth, at most 400, of
     which a time limit may leave fewer to evaluate (docs/concepts/checkpoints.md#within-a-time-limit)."""
     validation_share: ShareBelowOne | None = None
-    """Share of the run's tasks that becomes the validation set, if none is named; unset: a fifth, at most 400, and none
-    if there are fewer than 50 tasks; a time limit may leave fewer to evaluate. 0: the last checkpoint is selected, and
-    there are no SFT epochs."""
+    """Share of the run's tasks that becomes the validation set, if none is named; unset: a fifth, or down to a tenth
+    of tasks with references (docs/concepts/checkpoints.md#one-split). 0: the last checkpoint is selected, and there
+    are no SFT epochs."""
     samples: Count | None = None
     """Samples per held-out prompt at T = 1.0, for pass@1; 0: only the greedy answer, which takes the least time.
     Unset: 4 if the run has no deadline, and the answers are at most 256 and 5% of a cycle's samples; else 0."""

@@ -18,6 +18,7 @@ from haloforge.data.splitting import split_rows
 from haloforge.jobs.preparation.leaks import drop_leaks
 from haloforge.jobs.preparation.raft import prepare_run
 from haloforge.jobs.preparation.tasks import read_tasks
+from tests.support.geography import QUESTIONS, SCHEMA
 from tests.support.tiny_models import build_model
 
 TASKS = [
@@ -92,15 +93,6 @@ def test_tasks_of_one_kind_in_other_words_are_no_leaks(home):
     }
     trained = sets.pop("train")
     assert drop_leaks(trained, sets) == trained
-
-
-SCHEMA = "city(name, population, state)\nriver(name, length, state)\nlake(name, area, state)\nAll names are lower case."
-QUESTIONS = [
-    f"what is the {size} {thing} in {state}"
-    for size in ("largest", "smallest", "oldest")
-    for thing in ("city", "river", "lake")
-    for state in ("ohio", "utah")
-]
 
 
 @pytest.mark.parametrize("gap", ["\n\n", " Question: "])

@@ -12,10 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.markdown import BLOCK
 from tests.support.paths import ROOT
+from tests.support.walkthroughs import NAMED, chapter
 
-NAMED = re.compile(r"# (\S+\.\w+)\n")
 LIST = "haloforge verifiers list"
 ONLY_PERL = """python -c "
 from haloforge.judge.verifiers import self_test
@@ -23,13 +22,6 @@ self_test.TEST_PROGRAMS = {'perl': self_test.TEST_PROGRAMS['perl']}
 import sys; sys.argv[1:] = ['verifiers', 'list']
 from haloforge.commands.cli import main; main()" """
 """LIST without the languages that the page does not add; tests/commands/test_verify.py tries them."""
-
-
-def chapter(title: str) -> list[tuple[str, str]]:
-    """(kind, text) of the blocks under a heading."""
-    text = (ROOT / "docs/guides/extending.md").read_text()
-    (found,) = re.findall(rf"^## {title}\n(.*?)(?=^## |\Z)", text, re.S | re.M)
-    return [(match["kind"], match["text"]) for match in BLOCK.finditer(found)]
 
 
 def follow(title: str, place: Path) -> list[str]:

@@ -19,7 +19,7 @@ from haloforge.judge.importers.foreign_rows import write_prompts
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.tasks.sft_rows import SftRow
 from haloforge.run.folders.statistics import make_split, make_statistics
-from tests.data.test_overlap import QUESTIONS, SCHEMA
+from tests.support.geography import QUESTIONS, SCHEMA
 from tests.support.public_sets import require_data
 
 LANGUAGES = ("c", "go", "rust")
@@ -52,6 +52,12 @@ def test_a_fifth_validates_and_a_tenth_tests(count, settings, sizes):
     split = draw(make_tasks(count), **settings)
     assert (len(split["validation"]), len(split["test"])) == sizes
     assert not set(split["validation"]) & set(split["test"])
+
+
+@pytest.mark.parametrize(("count", "size"), [(200, 40), (300, 50), (480, 50), (900, 90)])
+def test_tasks_with_references_give_fewer_to_validation(count, size):
+    tasks = {id_: replace(task, reference=say(f"reference {id_}")) for id_, task in make_tasks(count).items()}
+    assert len(draw(tasks)["validation"]) == size
 
 
 @pytest.mark.parametrize(

@@ -26,6 +26,10 @@ from haloforge.run.folders.statistics import Split, make_split
 log = logging.getLogger("haloforge")
 
 VALIDATION_SHARE = 0.2
+REFERENCE_VALIDATION_SHARE = 0.1
+"""A held-out reference is a lesson that the model never gets, and what references teach shows in few tasks."""
+MIN_REFERENCE_VALIDATION = 50
+"""The smaller share leaves at least this many tasks, if the larger one has them."""
 TEST_SHARE = 0.1
 MAX_HELD_OUT = 400
 """This many tasks detect a difference of four points. More would only take time from training."""
@@ -62,7 +66,8 @@ def draw_split(
     validation_size = 0
     if not split["validation_set"] and settings.validation_share != 0:
         kept = ids_by_role["validation"]
-        size = _choose_size(settings.validation_share, VALIDATION_SHARE, len(tasks), len(kept), len(new_ids))
+        default_share = _choose_validation_share(config, tasks)
+        size = _choose_size(settings.validation_share, default_share, len(tasks), len(kept), len(new_ids))
         if settings.validation_share is not None or len(kept) + size >= MIN_VALIDATION:
             validation_size = size
             split["validation"] = ids_by_role.pop("validation")
@@ -249,6 +254,14 @@ def add_missing_groups(split: Split, validation: Mapping[str, Task], held_out: T
     """Group the held-out tasks, if the stored split has no groups."""
     if not split["groups"]:
         split["groups"] = _number_groups({VALIDATION_SET: validation, **held_out})
+
+
+def _choose_validation_share(config: RaftConfig, tasks: Mapping[str, Task]) -> float:
+    """Return the default share, which is smaller if the run will learn from the tasks' references."""
+    have_references = bool(tasks) and all(task.reference for task in tasks.values())
+    if config.raft.references is False or not have_references:
+        return VALIDATION_SHARE
+    return min(VALIDATION_SHARE, max(REFERENCE_VALIDATION_SHARE, (MIN_REFERENCE_VALIDATION + 0.5) / len(tasks)))
 
 
 def _choose_size(share: float | None, default_share: float, tasks: int, kept: int, new: int) -> int:

@@ -43,6 +43,8 @@ MAX_TIME_SHARE = 0.15
 DEFAULT_SAMPLES = 4
 MAX_DEFAULT_ANSWERS = 256
 """Unless the user says otherwise, pass@1 is measured only where that takes no more answers than this."""
+TIMED_VALIDATIONS = 3
+"""The selected checkpoint is expected to be as slow as the slowest of this many latest ones."""
 CHEAP_SHARE = 0.05
 """A measurement is cheap if its answers are at most this share of a cycle's samples."""
 
@@ -99,7 +101,23 @@ class Evaluator:
         if measured[-1]["cycle"]:
             return seconds
         # The starting model may have been given more requests than a trained model gets.
-        return seconds * self._count_requests(cycle=1) / max(1, self._count_requests(cycle=0))
+        request_share = self._count_requests(cycle=1) / max(1, self._count_requests(cycle=0))
+        return seconds * request_share * self._estimate_time_share()
+
+    def _estimate_time_share(self) -> float:
+        """Return the share of the starting model's time that a trained model needs for the test tasks.
+
+        A model that has learnt to answer without explanations is several times as quick. Validation shows that, but
+        says nothing of test tasks on another subject.
+        """
+        checkpoints = self.folder.statistics["checkpoints"]
+        durations = [entry.get("seconds", {}).get("validate", 0.0) for entry in checkpoints]
+        is_alike = _list_subjects(self.collect_held_out()) <= _list_subjects(self.held_out.validation)
+        if len(durations) < 2 or not durations[0] or not is_alike:
+            return 1.0
+
+        start_s, *trained_s = durations
+        return min(1.0, max(trained_s[-TIMED_VALIDATIONS:]) / start_s)
 
     def list_temperatures(self, cycle: int) -> list[float]:
         """List the temperature of each answer to a held-out prompt. The first answer is greedy."""
@@ -239,3 +257,7 @@ def _format_rates(figures: Evaluation) -> str:
     rates = {"greedy": figures.get("greedy"), "pass@1": figures.get("pass_at_1")}
     text = ", ".join(f"{name} {rate:.3f}" for name, rate in rates.items() if rate is not None) or "–"
     return text + note_unscored(figures.get("unscored"))
+
+
+def _list_subjects(tasks: Mapping[str, Task]) -> set[tuple[str | None, ...]]:
+    return {(task.tests_kind, task.language) for task in tasks.values()}

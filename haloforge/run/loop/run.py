@@ -193,8 +193,9 @@ class RaftRun:
         """Return when training must end, so that the last validation and the test of the selected model still fit."""
         if self.deadline is None:
             return None
-        reserved_s = self.closing_seconds + self.forgetting.expect_seconds()
-        return Deadline(self.deadline.at - margin * reserved_s)
+        # The time for general skill needs no margin: half of it is for an alternative, which is rarely needed.
+        reserved_s = margin * self.closing_seconds + self.forgetting.expect_seconds()
+        return Deadline(self.deadline.at - reserved_s)
 
     async def resume(self) -> None:
         """Bring listeners, verdict cache, trainer and generator to the state of the run folder, which may be empty."""

@@ -20,8 +20,8 @@ from haloforge.judge.tasks.hints import finish_prompt
 from haloforge.judge.tasks.prompts import parse_task, read_prompts
 from haloforge.judge.tasks.rows import read_row, write_row
 from haloforge.judge.verifiers.cache_keys import serialise_deciding_fields
-from tests.docs.test_walkthroughs import NAMED, chapter
 from tests.support.paths import ROOT
+from tests.support.walkthroughs import NAMED, chapter
 
 MAKERS = ("judge/kinds", "judge/importers", "data/mining", "data/repairs.py", "data/questions.py", "migrations")
 """The kinds themselves, and the code that makes the tasks of one kind."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -272,3 +273,27 @@ def test_without_a_number_there_are_five_cycles_unless_only_a_deadline_ends_the_
     assert len(play(run)["cycles"]) == 1 + 5
     last = [request for request in run.generator.requests if request.for_training][-1]
     assert last.temperature == pytest.approx(0.6 if hours else 0.7)
+
+
+@pytest.mark.parametrize(("test_language", "least_used"), [("c", 0.93), ("go", 0.75)])
+def test_a_model_that_learns_to_answer_briefly_gets_the_time_that_its_test_saves(
+    tmp_path, night, test_language, least_used
+):
+    """Only tasks like those of validation are known to become quicker, so the others keep their whole reserve."""
+
+    def answer(request, _):
+        is_brief = run.generator.adapter and request.task.language == "c"
+        night.now += 15 if is_brief else 75
+        return "good" if run.generator.adapter or request.seed % 3 else "bad"
+
+    run = make_small(tmp_path, Following(answer), num_cycles=None)
+    run.tasks = {str(n): replace(prompt(str(n)), language="c") for n in range(168)}
+    run.validation = {f"v{n}": replace(prompt(f"v{n}"), language="c") for n in range(10)}
+    run.held_out = {"test": {f"t{n}": replace(prompt(f"t{n}"), language=test_language) for n in range(30)}}
+    run.config.evaluation = EvaluationBlock()
+    run.sheet = TimeSheet(lambda: night.now)
+    run.deadline = Deadline.after(4 * HOUR)
+
+    statistics = play(run)
+    assert least_used * 4 * HOUR < night.now <= 4 * HOUR
+    assert find_test_figures(statistics, run.folder.best)

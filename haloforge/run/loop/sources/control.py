@@ -87,9 +87,11 @@ class ControlReferenceSource(ReferenceSource):
 
     ends_at_regression = False
 
-    def __init__(self, tasks: TrainingTasks, cycle: int, references: References, real_run: RunFolder) -> None:
+    def __init__(
+        self, tasks: TrainingTasks, cycle: int, references: References, learning_rate: float, real_run: RunFolder
+    ) -> None:
         self._real = RealCycle(real_run, tasks, cycle)
-        super().__init__(tasks, cycle, references)
+        super().__init__(tasks, cycle, references, learning_rate)
 
     def _plan_cycle(self) -> CyclePlan:
         return self._real.copy_plan(super()._plan_cycle())

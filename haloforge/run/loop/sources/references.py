@@ -18,6 +18,10 @@ from haloforge.run.objectives.raft import select_best
 
 MAX_UPDATE_REFERENCES = 256
 """The most reference solutions in an update. Validation runs only between updates, and must see harm early."""
+MIN_UPDATE_REFERENCES = 32
+"""Every update saves the adapter and the optimizer, which would take much of the time of a smaller one."""
+UPDATES_PER_EPOCH = 20
+"""A time limit leaves the time of up to one update unused, so an epoch is cut into about this many."""
 
 
 class RenderedReference(NamedTuple):
@@ -46,8 +50,9 @@ class ReferenceSource(SampleSource):
     min_steps = recipe.MIN_REFERENCE_STEPS
     ends_at_regression = True
 
-    def __init__(self, tasks: TrainingTasks, cycle: int, references: References) -> None:
+    def __init__(self, tasks: TrainingTasks, cycle: int, references: References, learning_rate: float) -> None:
         self._references = references
+        self._learning_rate = learning_rate
         super().__init__(tasks, cycle, number_in_stage=cycle)
 
     def _plan_cycle(self) -> CyclePlan:
@@ -56,7 +61,7 @@ class ReferenceSource(SampleSource):
         if not raft.update_size:
             return CyclePlan([dict.fromkeys(ids, 1)], prefills={})
 
-        size = min(raft.update_size * raft.samples_per_prompt, MAX_UPDATE_REFERENCES)
+        size = min(raft.update_size * raft.samples_per_prompt, count_update_references(len(ids)))
         finished = [update["prompts"] for update in self.tasks.folder.read_updates([self.cycle])]
         return CyclePlan(_split_epoch(self.tasks.shuffle(self.cycle, ids), size, finished), prefills={})
 
@@ -84,12 +89,17 @@ class ReferenceSource(SampleSource):
         return select_best(verified, self.tasks.by_id, RaftBlock(), self._selection_seed)
 
     def choose_learning_rate(self) -> float:
-        return decay_rate(self.config.training.learning_rate, self.config.raft.lr_decay, self.number_in_stage)
+        return decay_rate(self._learning_rate, self.config.raft.lr_decay, self.number_in_stage)
 
     def measure_cycle(self, verified: Sequence[VerifiedSample]) -> CycleEntry:
         """There are no rates, because references say nothing of the model."""
         counts = tally_samples(verified, self.tasks.by_id)
         return counts | {"pass_rate": None, "compile_rate": None, "outcomes": {}, "selection": "references"}
+
+
+def count_update_references(references: int) -> int:
+    """Return the most references that an update takes of an epoch with this many."""
+    return min(max(MIN_UPDATE_REFERENCES, references // UPDATES_PER_EPOCH), MAX_UPDATE_REFERENCES)
 
 
 def _split_epoch(ids: Sequence[str], size: int, finished: list[dict[str, int]]) -> list[dict[str, int]]:

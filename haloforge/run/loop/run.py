@@ -7,7 +7,7 @@ import logging
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 
 from haloforge.config import RaftConfig
@@ -243,12 +243,13 @@ class RaftRun:
             # The run may have been interrupted between an update and its validation.
             await self.checkpoints.validate_update(cycle, display)
 
-            deadline = self.get_training_deadline(margin=1.0)
+            # Each validation changes what the final evaluations are expected to take.
+            get_deadline = partial(self.get_training_deadline, margin=1.0)
             with display.open(), self.sheet.spend("wait"):
                 try:
                     async with asyncio.TaskGroup() as group:
                         rollouts = CycleRollouts(
-                            cycle, display.stage, self.rollout_runner, self.weights, self.sheet, group, deadline
+                            cycle, display.stage, self.rollout_runner, self.weights, self.sheet, group, get_deadline
                         )
                         yield cycle, display, rollouts
                 except* TimeIsUp:

@@ -137,7 +137,7 @@ def test_the_engine_sleeps_through_a_cycle_on_references(tmp_path):
     woken_after = []
     run.generator.wake = wake
     play(run)
-    assert sorted(set(woken_after)) == [0, 3, 4, 5, 6]
+    assert sorted(set(woken_after)) == [0, 4, 5, 6, 7]
 
 
 def name_validation_set(run, tasks):
@@ -173,7 +173,7 @@ def test_references_are_not_tried_without_validation_tasks(tmp_path):
 def test_a_few_references_get_steps_beyond_the_warm_up(tmp_path):
     play(run := make(tmp_path, (0.1, 0.6, 0.6)))
     steps = [plan_steps(24, plan_part(UpdatePlan(2e-4, batch_size=4), part)).steps for part in run.trainer.parts]
-    assert steps == [12] * 3 + [6] * 3
+    assert steps == [8] * 4 + [6] * 3
 
 
 def test_a_run_ends_well_if_raft_finds_nothing_to_add_to_the_references(tmp_path):
@@ -256,7 +256,7 @@ def test_the_progress_of_references_is_that_of_their_training(tmp_path):
     run, seen = make(tmp_path, (0.1, 0.6, 0.9)), []
     run.progress = Watching()
     play(run)
-    assert seen[0] == (1, 40), "the first update's references are all verified before its first step"
+    assert seen[0] == (1, 30), "the first update's references are all verified before its first step"
     assert seen == sorted(seen)
     assert seen[-1] == (120, 120)
 
@@ -267,7 +267,7 @@ def test_references_that_were_only_verified_before_an_interruption_are_still_to_
             self.stage = stage
 
         def row(self, cycle, row):
-            if self.stage.update == 2 and self.stage.reached > 40:
+            if self.stage.update == 2 and self.stage.reached > 30:
                 raise CutOff
 
     for _ in range(2):
@@ -277,7 +277,7 @@ def test_references_that_were_only_verified_before_an_interruption_are_still_to_
     stage = run.progress.stage
     stage.started, stage.ended = 0.0, 2.0
     line = format_counts(stage.record())
-    assert line.startswith("trained 41/120, verified 80/120, ETA 2:38, ")
+    assert line.startswith("trained 31/120, verified 60/120, ETA 2:58, ")
     assert line.endswith(", 0.5 samples/s, 0:02")
 
 
@@ -303,5 +303,5 @@ def test_a_trial_that_an_earlier_release_began_keeps_its_updates_and_trains_on_t
         play(first)
     play(make(tmp_path, (0.1, 0.6, 0.6)))
     updates = read_updates(tmp_path, 1)
-    assert [len(row["prompts"]) for row in updates] == [24, 40, 40, 16]
+    assert [len(row["prompts"]) for row in updates] == [24, 32, 32, 32]
     assert {id_ for row in updates for id_ in row["prompts"]} == TASKS.keys()

@@ -61,10 +61,10 @@ def call_benchmark_job(
     from haloforge.benchmark.job import Server, define_benchmark, measure_model
     from haloforge.benchmark.results import format_result
     from haloforge.benchmark.tasks import TaskReader
-    from haloforge.jobs.preparation.languages import inherit_languages
+    from haloforge.jobs.preparation.runtimes import inherit_runtimes
     from haloforge.jobs.preparation.tools import use_environment_reward
 
-    config = inherit_languages(use_environment_reward(config), [] if url else [model])
+    config = inherit_runtimes(use_environment_reward(config), [] if url else [model])
     reader = TaskReader(config)
     benchmark = define_benchmark(config, reader.name, reader.read, file, fresh, samples=samples)
     result = measure_model(benchmark, model, fresh, quiet, Server(url, fields=request) if url else None)

@@ -15,6 +15,7 @@ from haloforge.commands.columns import Columns, parse_columns
 from haloforge.commands.database import Database, NoValues, Tables, choose_database
 from haloforge.commands.options import Base, Debug, Quiet, Set, SkipBad, collect_settings, collect_sources
 from haloforge.commands.raft import Environment, Prompts, Temperature, Tools, Verifier
+from haloforge.commands.verifier_config import PythonEnvironment
 from haloforge.config import RaftConfig
 from haloforge.config.idle import is_for_training
 from haloforge.config.reading import set_nested
@@ -85,6 +86,7 @@ def run(
     ] = None,
     group_with: GroupWith = None,
     verifier: Verifier = None,
+    python: PythonEnvironment = None,
     tools: Tools = None,
     environment: Environment = None,
     samples: Annotated[
@@ -114,6 +116,7 @@ def run(
             "prompts": collect_sources(prompts),
             "columns": parse_columns(column) or None,
             "verifier.type": verifier,
+            "verifier.python": python,
             "episodes.tools": tools or None,
             "episodes.environment": environment,
             "model.base": base,
@@ -125,10 +128,10 @@ def run(
             raise BadInput("name the tasks with --prompts")
 
         from haloforge.benchmark.tasks import TaskReader
-        from haloforge.jobs.preparation.languages import inherit_languages
+        from haloforge.jobs.preparation.runtimes import inherit_runtimes
 
         if not server:
-            settings = inherit_languages(settings, model or filter(None, [settings.start_point]))
+            settings = inherit_runtimes(settings, model or filter(None, [settings.start_point]))
         reader = TaskReader(
             settings, limit, few_shot, group_with, choose_database(database, tables, no_values), docs or ()
         )
@@ -158,6 +161,7 @@ def evaluate(
     split: Annotated[str | None, typer.Option(help="split of the set (the one for evaluation)")] = None,
     limit: Limit = None,
     input: Annotated[str | None, typer.Option(help="file or folder of the set, instead of the hub")] = None,
+    python: PythonEnvironment = None,
     samples: Annotated[
         int | None, typer.Option(min=0, help="samples per task, plus one greedy answer (1; with --url 0)")
     ] = None,
@@ -191,7 +195,12 @@ def evaluate(
         default_split = dataset.for_evaluation[0] if dataset.for_evaluation else None
         split = split or split_suffix or default_split
 
-        flag_values = {"model.base": base, "generation.temperature": temperature, "verifier.skip_bad": skip_bad or None}
+        flag_values = {
+            "model.base": base,
+            "generation.temperature": temperature,
+            "verifier.python": python,
+            "verifier.skip_bad": skip_bad or None,
+        }
         settings = resolve_settings(config, set_, flag_values)
         left_out: dict[str, str] = {}
         selected_tasks = {task.id: task for task in islice(tasks(name, split, input, left_out), limit)}
@@ -251,6 +260,7 @@ def full(
         str, typer.Option("--tasks", "--prompts", help="tasks to train on")
     ] = "builtin:functions/train.jsonl",
     held_out: Annotated[str, typer.Option(help="tasks to evaluate on")] = "builtin:functions/heldout.jsonl",
+    python: PythonEnvironment = None,
     samples: Samples = 4,
     output: Annotated[str, typer.Option(help="folder for the results and the run")] = "results/full",
     config: Config = None,
@@ -270,7 +280,7 @@ def full(
     with exit_on_error(debug, quiet):
         if (model is None) == (suite is None):
             raise BadInput("name a model with --model, or several with --suite")
-        overrides = collect_settings({}, set_)
+        overrides = collect_settings({"verifier.python": python}, set_)
         for key in overrides:
             if key in OPTIONS_OF_FULL:
                 raise BadInput(f"--set {key} would have no effect here; use {OPTIONS_OF_FULL[key]}")

@@ -14,7 +14,13 @@ import typer
 from haloforge.commands import mining
 from haloforge.commands.columns import Columns
 from haloforge.commands.options import Debug, SkipBad, collect_settings
-from haloforge.commands.verifier_config import TasksConfig, VerifierConfig, choose_columns, choose_verifier
+from haloforge.commands.verifier_config import (
+    PythonEnvironment,
+    TasksConfig,
+    VerifierConfig,
+    choose_columns,
+    choose_verifier,
+)
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES, BadInput
 from haloforge.core.ownership import has_rows_with, require_own_file
@@ -215,6 +221,7 @@ def validate(
     args: Annotated[list[str] | None, typer.Option(help="set a verifier argument: cpu_s=5")] = None,
     column: Columns = None,
     config: VerifierConfig = None,
+    python: PythonEnvironment = None,
     skip_bad: SkipBad = False,
     debug: Debug = False,
 ) -> None:
@@ -245,7 +252,11 @@ def validate(
         with stop_on_write_error(report):
             report.parent.mkdir(parents=True, exist_ok=True)
 
-        flag_values = {"max_workers": max_workers, "python_packages": packages.split(",") if packages else None}
+        flag_values = {
+            "max_workers": max_workers,
+            "python_packages": packages.split(",") if packages else None,
+            "python": python,
+        }
         settings = collect_settings(flag_values, args, "--args", "cpu_s=2")
         judge = Judge(*choose_verifier(config, verifier, settings))
         untried = check_auditable(prompts, judge, bad_rows)
@@ -354,6 +365,7 @@ def answer(
     hours: Annotated[float | None, typer.Option(help="stop after this many hours")] = None,
     column: Columns = None,
     config: VerifierConfig = None,
+    python: PythonEnvironment = None,
     skip_bad: SkipBad = False,
     quiet: Quiet = False,
     debug: Debug = False,
@@ -371,7 +383,7 @@ def answer(
 
     with exit_on_error(debug, quiet):
         bad_rows = BadRows(skip_bad)
-        kind, arguments = choose_verifier(config)
+        kind, arguments = choose_verifier(config, settings={"python": python} if python else {})
         judge = Judge(kind, arguments)
         sources = [find_source(name, "prompts", limit) for name in files]
         columns = choose_columns(config, column)

@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from haloforge.commands.options import Base, Debug
+from haloforge.commands.verifier_config import PythonEnvironment
 from haloforge.progress.terminal import exit_on_error, show
 
 
@@ -48,6 +49,7 @@ def export(
     prompts: Annotated[
         str | None, typer.Option(help="tasks to evaluate it on (default: the run's held-out ones)")
     ] = None,
+    python: PythonEnvironment = None,
     config: Annotated[
         str | None, typer.Option(help="`raft train` config to take the prompt settings from, if the model has no run")
     ] = None,
@@ -79,7 +81,7 @@ def export(
             tasks=tasks,
             check=check,
             llama_cpp=llama_cpp,
-            config=resolve_settings(config, None, {"model.base": base}),
+            config=resolve_settings(config, None, {"model.base": base, "verifier.python": python}),
             baseline=baseline,
             reference=reference,
             deadline=parse_deadline(None, hours),

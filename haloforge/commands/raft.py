@@ -14,6 +14,7 @@ import yaml
 from haloforge import config as schema
 from haloforge.commands.columns import Columns, parse_columns
 from haloforge.commands.options import Base, Debug, DryRun, Quiet, Set, SkipBad, collect_settings, collect_sources
+from haloforge.commands.verifier_config import PythonEnvironment
 from haloforge.config.deadline import Deadline, parse_deadline
 from haloforge.core import paths
 from haloforge.core.launch import read_launch
@@ -96,6 +97,7 @@ def train(
     tasks: Prompts = None,
     column: Columns = None,
     verifier: Verifier = None,
+    python: PythonEnvironment = None,
     tools: Tools = None,
     environment: Environment = None,
     docs: Docs = None,
@@ -134,6 +136,7 @@ def train(
         "model.base": base,
         "prompts": collect_sources(tasks),
         "verifier.type": verifier,
+        "verifier.python": python,
         "episodes.tools": tools or None,
         "episodes.environment": environment,
         "evaluation.docs": docs or None,
@@ -218,6 +221,7 @@ def forecast(
     prompts: Prompts = None,
     column: Columns = None,
     verifier: Verifier = None,
+    python: PythonEnvironment = None,
     output: Output = None,
     samples: Samples = None,
     max_new_tokens: MaxNewTokens = None,
@@ -236,6 +240,7 @@ def forecast(
         "model.base": base,
         "prompts": collect_sources(prompts),
         "verifier.type": verifier,
+        "verifier.python": python,
         "output_dir": output,
         "raft.samples_per_prompt": samples,
         "generation.max_new_tokens": max_new_tokens,

@@ -8,12 +8,22 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from haloforge.commands.columns import parse_columns
+from haloforge.core import paths
 
 if TYPE_CHECKING:
     from haloforge.config import RaftConfig
 
 VerifierConfig = Annotated[
     str | None, typer.Option("--config", help="YAML config file, for its languages, verifier and limits")
+]
+PythonEnvironment = Annotated[
+    str | None,
+    typer.Option(
+        "--python",
+        metavar="ENV",
+        help="virtual or conda environment, or project with one, in which Python answers run",
+        callback=lambda name: name and paths.locate_program(name),
+    ),
 ]
 TasksConfig = Annotated[str | None, typer.Option("--config", help="YAML config file, for its columns")]
 

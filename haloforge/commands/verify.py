@@ -14,7 +14,7 @@ import typer
 from haloforge.commands.columns import Columns, parse_columns
 from haloforge.commands.options import AsJson, Debug, collect_settings
 from haloforge.commands.repeated_options import StrictCommand
-from haloforge.commands.verifier_config import VerifierConfig, choose_verifier
+from haloforge.commands.verifier_config import PythonEnvironment, VerifierConfig, choose_verifier
 from haloforge.core import paths
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
 from haloforge.core.ownership import has_content, is_json_with, require_own_file
@@ -78,6 +78,7 @@ def verify(
         str | None, typer.Option(help="name from `haloforge verifiers list`, or file.py:name (auto)")
     ] = None,
     config: VerifierConfig = None,
+    python: PythonEnvironment = None,
     prompts: Annotated[
         list[str] | None,
         typer.Option("--tasks", "--prompts", help="the answers' tasks: file, folder, pattern or hub id (repeatable)"),
@@ -105,7 +106,7 @@ def verify(
     from haloforge.commands.verify_job import TypedChecks, is_single_answer, prepare_job
 
     with exit_on_error(debug, quiet):
-        flag_values = {"max_workers": max_workers, "allow_weak": allow_weak or None}
+        flag_values = {"max_workers": max_workers, "allow_weak": allow_weak or None, "python": python}
         settings = collect_settings(flag_values, args, "--args", "cpu_s=2")
         kind, settings = choose_verifier(config, verifier, settings)
 

@@ -27,6 +27,7 @@ from haloforge.config.blocks import (
     Sources,
     Temperature,
 )
+from haloforge.core import paths
 from haloforge.core.records import (
     COMPILE_CPU_S,
     CPU_S,
@@ -310,6 +311,14 @@ class VerifierBlock(Block):
     python_packages: list[str] = Field(default_factory=list)
     """What Python answers and tests may import besides the standard library, as pip names it: [numpy]. Every verifier's
     node needs them."""
+    python: str | None = None
+    """A virtual or conda environment, or a project with one, in which Python answers and tests run, with all of its
+    packages. Every verifier's node needs it at the same path."""
+
+    @field_validator("python")
+    @classmethod
+    def _locate_environment(cls, name: str | None) -> str | None:
+        return paths.locate_program(name) if name else None
 
     @field_validator("stages", mode="before")
     @classmethod

@@ -183,6 +183,8 @@ def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
     def locate(key: str, value: Any) -> Any:
         if key == "languages":
             return locate_languages(folder, value)
+        if key == "verifier.python" and isinstance(value, str) and value and (folder / value).exists():
+            return str((folder / value).absolute())
         if key == "verifier.stages" and isinstance(value, list):
             return [locate_in_stage(stage) for stage in value]
         if key == "episodes.tools" and isinstance(value, list):

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 from collections.abc import Callable
 from pathlib import Path
 
@@ -39,6 +40,11 @@ def is_temporary(path: Path) -> bool:
 def remove_upload_folder(text: str) -> str:
     """Make the paths in a text relative that lie in any job's copy of its working directory, on any node."""
     return re.sub(r"/[^\s']*/working_dir_files/_ray_pkg_\w+(?:/|\b)", "./", text)
+
+
+def locate_program(name: str) -> str:
+    """Return the absolute path of a program or its folder. Links stay: a virtual environment's Python is one."""
+    return os.path.abspath(shutil.which(name) or os.path.expanduser(name))
 
 
 def resolve_output(path: str) -> Path:

@@ -51,6 +51,8 @@ UNDECIDED = (UNKNOWN, INFRA_ERROR)
 """Statuses that say nothing about the sample: reward null, in no rate, never trained on."""
 BUILT = (PASSED, COMPILED, WRONG_ANSWER, TESTS_FAILED, RUNTIME_ERROR, TIMEOUT, MEMORY_LIMIT, OUTPUT_LIMIT)
 """Statuses that only a sample which compiled can have."""
+UNUSED_LIBRARY = "unused_library"
+"""In the metadata of a passing verdict: the library that the task asks for, and that the answer passes without."""
 PAUSED = "paused"
 """The finish reason of an answer that a later request is to continue."""
 TOO_MANY_CALLS = "too_many_calls"

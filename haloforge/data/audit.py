@@ -110,9 +110,9 @@ def audit(
         on_finding: called with each finding as soon as it is ready, from any thread.
     """
     allow_weak = getattr(judge.verifier, "allow_weak", False)
-    packages = getattr(judge.verifier, "python_packages", ())
-    languages = judge.verifier.created_with[1].get("languages")
-    runner = OutputRunner(judge.slots, languages=languages, allow_weak=allow_weak, python_packages=packages)
+    arguments = judge.verifier.created_with[1]
+    installed = {name: arguments[name] for name in ("languages", "python_packages", "python") if name in arguments}
+    runner = OutputRunner(judge.slots, allow_weak=allow_weak, **installed)
     unusable = find_unusable(tasks, max_workers=judge.slots, allow_weak=allow_weak)
     gate = Gate(judge.verify)
 

@@ -32,6 +32,8 @@ def build_verifier_arguments(config: RaftConfig) -> dict[str, Any]:
         "reference_floor_s": config.limits.reference_floor_s,
         "allow_weak": config.allow_weak,
     }
+    if block.python:
+        arguments["python"] = block.python
     if config.languages:
         arguments |= config.model_dump(include={"languages"})
     if block.type != "chain":

@@ -19,9 +19,9 @@ from haloforge.evaluation.abstention import read_floor, settle_abstentions
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.evaluation.verified import collect_outcomes
 from haloforge.evaluation.verifier_settings import list_verifier_languages
-from haloforge.jobs.preparation.languages import inherit_languages
 from haloforge.jobs.preparation.lengths import fit_to_context
 from haloforge.jobs.preparation.run_store import read_held_out
+from haloforge.jobs.preparation.runtimes import inherit_runtimes
 from haloforge.jobs.preparation.tasks import read_tasks_for
 from haloforge.jobs.preparation.tools import offer_tools
 from haloforge.judge.api.tasks import finish_prompt, get_kind
@@ -108,7 +108,7 @@ def find_source(name: str, prompts: str | None, max_tasks: int, config: RaftConf
         return _decide_form(_read_run(folder, prompts, max_tasks, config))
 
     start = resolve_start_point(find_model(name), other_base=config.model.base)
-    config = inherit_languages(inherit_prompt_format(config, start), [name])
+    config = inherit_runtimes(inherit_prompt_format(config, start), [name])
     tasks, groups = _read_named_tasks(config, start, prompts, max_tasks) if prompts else ({}, {})
     config = fit_to_context(config, start.base_dir) if tasks else config
     return _decide_form(ExportSource(start, folder.name or "model", config, tasks, groups=groups))
@@ -136,7 +136,9 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int, typed: RaftConf
     working_folder = launch_folder if launch_folder.is_dir() else Path()
     with chdir(working_folder):
         config = RaftConfig.model_validate(stored_config or {})
-    config = config.with_values({"languages": config.languages | typed.languages})  # a tool may have moved
+    # A tool or an environment may have moved.
+    python = typed.verifier.python or config.verifier.python
+    config = config.with_values({"languages": config.languages | typed.languages, "verifier.python": python})
 
     start = resolve_start_point(folder / "final_model", other_base=typed.model.base)
     source = ExportSource(start, folder.name, config, run=run)

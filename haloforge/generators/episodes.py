@@ -175,6 +175,7 @@ def build_tool_settings(config: RaftConfig) -> ToolSettings:
         "compile_cpu_s": config.limits.compile_cpu_s,
         "memory_mb": config.limits.memory_mb,
         "python_packages": config.verifier.python_packages,
+        "python": config.verifier.python,
         "allow_weak": config.allow_weak,
         **config.model_dump(include={"languages"}),
     }  # without verifier.mounts, which may hold tests

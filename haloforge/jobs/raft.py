@@ -275,6 +275,7 @@ def _require_same_run(folder: RunFolder, config: RaftConfig, prepared: PreparedR
         for block, key in (("generation", "few_shot"), ("replay", "file"), ("raft", "teacher_answers")):
             before[block][key] = identity[block][key]
     verifier = before["verifier"]
+    verifier["python"] = config.verifier.python
     if is_same_python_object(verifier["type"], config.verifier.type):
         verifier["type"] = config.verifier.type
 

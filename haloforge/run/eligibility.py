@@ -6,7 +6,16 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from haloforge.config import RaftBlock
-from haloforge.core.records import ENVIRONMENT_LOST, SCORED, TOO_MANY_CALLS, UNDECIDED, Sample, Task, VerifiedSample
+from haloforge.core.records import (
+    ENVIRONMENT_LOST,
+    SCORED,
+    TOO_MANY_CALLS,
+    UNDECIDED,
+    UNUSED_LIBRARY,
+    Sample,
+    Task,
+    VerifiedSample,
+)
 from haloforge.evaluation.verified import find_good, group_by_prompt, select_decided
 from haloforge.judge.api.answers import remove_thoughts, shows_thought
 from haloforge.run.reports import skip_reasons
@@ -50,6 +59,8 @@ def _find_skip_reason(judged: VerifiedSample, is_good: bool, raft: RaftBlock) ->
         return _explain_missing_end(judged.sample, is_good)
     if result.metadata.get("check_only"):
         return skip_reasons.ONLY_CHECKED if result.success else result.status
+    if result.metadata.get(UNUSED_LIBRARY):
+        return skip_reasons.WITHOUT_LIBRARY
 
     if not is_good:
         if result.status == SCORED:

@@ -18,7 +18,7 @@ from haloforge.judge.api.provenance import (
     digest_tools_code,
     digest_users_code,
     digest_values,
-    stamp_python_packages,
+    stamp_python_libraries,
 )
 from haloforge.judge.api.tasks import format_placeless_row, get_kind
 from haloforge.judge.api.tools import built_in
@@ -83,5 +83,5 @@ def _describe_tools(config: RaftConfig) -> dict[str, Any]:
     }
     if built_in_names:
         tools["limits"] = config.limits.model_dump(include={"cpu_s", "compile_cpu_s", "memory_mb"})
-        tools["python_packages"] = stamp_python_packages(config.verifier.python_packages)
+        tools["python_packages"] = stamp_python_libraries(config.verifier.python_packages, config.verifier.python)
     return tools

@@ -12,7 +12,7 @@ from haloforge import config as schema
 from haloforge.actors.survey import inspect_node
 from haloforge.config import RaftConfig
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
-from haloforge.jobs.preparation.languages import inherit_languages
+from haloforge.jobs.preparation.runtimes import inherit_runtimes
 from haloforge.run.folders.output import OutputFolder, resolve_config
 from tests.support.cli import app
 
@@ -54,8 +54,8 @@ def test_a_resumed_run_and_a_benchmark_of_its_model_find_the_language_again():
 
     assert resolve_config(RaftConfig, None, {"output_dir": "run"}).config.languages == first.languages
     for model in ("run", "run/cycle_1", "run/cycle_1_final"):
-        assert inherit_languages(RaftConfig(), [model]).languages == first.languages
-    assert not inherit_languages(RaftConfig(), ["owner/model"]).languages
+        assert inherit_runtimes(RaftConfig(), [model]).languages == first.languages
+    assert not inherit_runtimes(RaftConfig(), ["owner/model"]).languages
 
 
 def test_a_node_that_lacks_the_tool_says_so():

@@ -474,6 +474,7 @@ ELSEWHERE = {
         ("episodes.max_result_characters", "episodes.timeout_s", "episodes.processes"), "judge/tools/test_runner.py"
     ),
     "languages": "commands/test_own_languages.py",
+    "verifier.python": "commands/test_python_environment.py",
     "episodes.max_calls": "generators/test_token_episodes.py",
     "output_dir": "jobs/test_sft.py",
     **dict.fromkeys(("columns", "data.columns", "data.validation_file"), "jobs/test_named_sources.py"),

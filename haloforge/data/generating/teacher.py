@@ -12,6 +12,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AsyncExitStack, closing
+from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path
 
@@ -22,6 +23,8 @@ from haloforge.core.ownership import has_rows_with, require_own_file
 from haloforge.core.records import (
     INFRA_ERROR,
     PASSED,
+    TESTS_FAILED,
+    UNUSED_LIBRARY,
     Sample,
     SampleRequest,
     Task,
@@ -211,6 +214,8 @@ class Teacher:
         result = judged.result
         thought = self._thoughts.pop(task.id)
         failures = self._failures.setdefault(task.id, [])
+        if library := result.metadata.get(UNUSED_LIBRARY):
+            result = replace(result, status=TESTS_FAILED, success=False, details=f"it does not use {library}")
         if result.status == PASSED:
             self._reasons.pop(task.id, None)
             return self._keep(task, text, thought, tries=len(failures) + 1)
@@ -272,6 +277,9 @@ def format_as_answer(reply: str, task: Task) -> str:
 
 def make_hint(result: VerifyResult, task: Task) -> str:
     """Return what the teacher may be told about the failure before its second try."""
+    if library := result.metadata.get(r.UNUSED_LIBRARY):
+        return f"It does not use {library}."
+
     hint = _HINTS.get(result.status, "")
     kind = get_kind(task)
     if result.status == r.COMPILE_ERROR and kind.layout is Layout.OUTSIDE:  # no tests were compiled, so none can leak

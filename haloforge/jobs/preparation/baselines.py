@@ -71,7 +71,8 @@ def read_named_docs(names: Iterable[str]) -> list[Section]:
 
 
 def _asks_for_library(task: Task, config: RaftConfig) -> bool:
-    return bool(task.metadata.get("library")) or (task.language or "").strip().lower() in config.languages
+    is_in_own_language = (task.language or "").strip().lower() in config.languages
+    return is_in_own_language or bool(task.metadata.get("library") or config.verifier.python)
 
 
 def _list_solved(prepared: PreparedRun) -> list[Task]:

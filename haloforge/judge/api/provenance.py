@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from haloforge.judge.provenance.watching import Relay, announce, record_data_files
     from haloforge.judge.verifiers.cache_keys import serialise_deciding_fields
     from haloforge.judge.verifiers.describing import describe_judging
-    from haloforge.judge.verifiers.installed import LIBRARIES, describe_machine, stamp_python_packages
+    from haloforge.judge.verifiers.installed import LIBRARIES, describe_machine, stamp_python_libraries
     from haloforge.judge.verifiers.reward_digest import digest_users_code, is_same_python_object
 else:
     __getattr__ = import_on_use(__file__)

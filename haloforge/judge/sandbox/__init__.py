@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from haloforge.judge.sandbox.canaries import level, notes
-from haloforge.judge.sandbox.flavours import Flavour, modules, packages
+from haloforge.judge.sandbox.flavours import Flavour, UserPython, modules, packages
 from haloforge.judge.sandbox.limits import (
     CPU_LIMIT,
     MEMORY_LIMIT,
@@ -67,6 +67,6 @@ _level = level
 
 __all__ = [
     "CPU_LIMIT", "LANDLOCK", "MEMORY_LIMIT", "MIB", "NS", "OUTPUT_LIMIT", "RLIMITS", "VIOLATION", "WALL_LIMIT",
-    "Flavour", "Limits", "Outcome", "Sandbox", "Surroundings", "box", "close", "level",
+    "Flavour", "Limits", "Outcome", "Sandbox", "Surroundings", "UserPython", "box", "close", "level",
     "modules", "notes", "packages",
 ]  # fmt: skip

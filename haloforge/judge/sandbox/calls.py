@@ -19,7 +19,7 @@ from _signal import SIG_DFL, SIGINT, SIGXCPU, default_int_handler, signal
 
 TYPE_CHECKING = False  # importing typing would make every clone larger
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
     from importlib.machinery import ModuleSpec
     from importlib.metadata import Distribution, DistributionFinder
     from typing import NoReturn
@@ -37,15 +37,19 @@ _EXTRA_FRAMES = 1
 """Frames between `run_call` and the function that it calls."""
 _SANDBOX_PACKAGE = "haloforge.judge.sandbox."
 _DIST_INFO = ".dist-info"
+_PYTEST_MODULES = ("pytest", "_pytest", "pluggy")
 _ModuleType = type(sys)
 
 
-def preload_modules(modules: list[str], packages: list[str]) -> None:
-    """Import `modules`. `packages` are paths in a site-packages folder, which become and stay importable.
+def preload_modules(
+    modules: Sequence[str], packages: list[str], sites: Sequence[str] = (), editable: Sequence[tuple[str, str]] = ()
+) -> None:
+    """Import `modules`. All else becomes and stays importable; see flavours.py.
 
     Raises OSError, with "import <module>" as its file name.
     """
-    import importlib
+    import importlib.machinery  # before the finders, which need these two
+    import importlib.util
     import site
 
     # What `site` does for a Python that was started without -S; programs call exit().
@@ -54,8 +58,13 @@ def preload_modules(modules: list[str], packages: list[str]) -> None:
     site.sethelper()
     compile("", "", "exec")  # warm up: the first compile creates the parser's types, which takes longer than a call
 
-    if packages:
-        sys.meta_path.append(ShownPackageFinder(packages))
+    sys.path += sites
+    if packages or editable:
+        sys.meta_path.append(ShownPackageFinder(packages, editable))
+    if sites and packages:  # haloforge's runner needs its own version of pytest, whichever the environment has
+        sys.meta_path.insert(
+            0, ShownPackageFinder([path for path in packages if _module_name(path) in _PYTEST_MODULES])
+        )
     for name in (SCRIPT, *modules):
         try:
             _stub_packages(name)
@@ -74,16 +83,17 @@ class ShownPackageFinder:
     example, pandas would find pyarrow and start its threads, and a process with threads cannot be cloned.
     """
 
-    def __init__(self, paths: list[str]) -> None:
-        self.paths = {_module_name(path): path for path in paths if not path.endswith(_DIST_INFO)}
+    def __init__(self, paths: list[str], editable: Sequence[tuple[str, str]] = ()) -> None:
+        self.paths = {_module_name(path): path for path in paths if not path.endswith(_DIST_INFO)} | dict(editable)
         self.infos = [path for path in paths if path.endswith(_DIST_INFO)]
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         from importlib.machinery import ModuleSpec
         from importlib.util import spec_from_file_location
 
-        if path is not None or name not in self.paths:
-            return None
+        if name not in self.paths:
+            is_namespace = any(known.startswith(f"{name}.") for known in self.paths)
+            return ModuleSpec(name, None, is_package=True) if is_namespace else None
         file = self.paths[name]
         if not os.path.isdir(file):
             return spec_from_file_location(name, file)

@@ -16,6 +16,22 @@ from haloforge.core.errors import MissingTool
 
 
 @dataclass(frozen=True, slots=True)
+class UserPython:
+    """The Python of a user's environment, which runs in place of haloforge's own."""
+
+    interpreter: str
+    version: tuple[int, ...]
+    mounts: tuple[str, ...]
+    """The environment's folders, and the packages of `editable`."""
+    sites: tuple[str, ...]
+    """The folders that go on the import path."""
+    editable: tuple[tuple[str, str], ...]
+    """The name and the path of each package or module that lies elsewhere."""
+    hidden: tuple[str, ...]
+    """Paths inside the mounts that the sandbox must not see."""
+
+
+@dataclass(frozen=True, slots=True)
 class Flavour:
     """A preloaded Python, whose functions `Sandbox.call` runs. Sandboxes with equal flavours share zygotes."""
 
@@ -24,6 +40,7 @@ class Flavour:
     imports from haloforge fail. Other mounted packages can still be imported later."""
     packages: tuple[str, ...] = ()
     """Folders and files of a site-packages folder (`packages` finds them), shown read-only and importable."""
+    python: UserPython | None = None
 
     def __post_init__(self) -> None:
         for path in self.packages:

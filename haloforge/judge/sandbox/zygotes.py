@@ -25,7 +25,7 @@ from haloforge.judge.sandbox import filter as seccomp
 from haloforge.judge.sandbox import kernel, scratch, user_ids
 from haloforge.judge.sandbox.calls import ONE_THREAD_VARIABLES
 from haloforge.judge.sandbox.copies import find_closed_folder, make_readable_copy
-from haloforge.judge.sandbox.flavours import Flavour
+from haloforge.judge.sandbox.flavours import Flavour, UserPython
 from haloforge.judge.sandbox.limits import Surroundings
 from haloforge.judge.sandbox.protocol import ENDED, KILL, NS, UP
 from haloforge.judge.sandbox.waiting import wait_for_reply
@@ -71,6 +71,18 @@ def find_interpreter(for_all: bool = False) -> tuple[str, str]:
     return f"{copy}/bin/{name}", copy
 
 
+def _choose_python(user_python: UserPython | None, for_all: bool) -> tuple[list[str], tuple[str, ...]]:
+    """Return the command that starts a zygote's Python, and the paths that it needs. Raises MissingTool."""
+    if user_python is None:
+        python, prefix = find_interpreter(for_all)
+        return [python], (prefix,)
+
+    for path in user_python.mounts if for_all else ():
+        if closed := find_closed_folder(os.path.dirname(path)):
+            raise MissingTool(f"without namespaces, the sandbox's user must be able to read {path}; open {closed}")
+    return [user_python.interpreter, "-B"], user_python.mounts  # -B: nothing is written into the environment
+
+
 def _packages(flavour: Flavour, for_all: bool) -> list[str]:
     """Return paths from which sandboxes can import the flavour's packages. Raises MissingTool."""
     if not for_all:
@@ -111,7 +123,8 @@ class Zygote:
 
         # Without namespaces, the sandbox's user imports directly from the host's folders, and needs access to them.
         for_all = flavour is not None and level != NS and os.geteuid() == 0
-        python, prefix = find_interpreter(for_all)
+        user_python = flavour.python if flavour else None
+        command, python_mounts = _choose_python(user_python, for_all)
         packages = _packages(flavour, for_all) if flavour else []
         if os.geteuid() == 0:
             self.user_id, self._claim = user_ids.claim_user_id()
@@ -126,7 +139,7 @@ class Zygote:
                 self.folder = tempfile.mkdtemp(prefix="haloforge-box-")
                 os.chmod(self.folder, 0o711)
             self.process = subprocess.Popen(
-                [python, "-I", "-S", "-c", _BOOT, str(Path(__file__).parents[2]), str(zygote_end.fileno())],
+                [*command, "-I", "-S", "-c", _BOOT, str(Path(__file__).parents[2]), str(zygote_end.fileno())],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=stderr_fd,
@@ -143,18 +156,18 @@ class Zygote:
             zygote_end.close()
 
         try:
-            all_mounts = (prefix, *mounts)
-            preload = None
-            if flavour:
-                all_mounts = (*all_mounts, *packages)
-                preload = (list(flavour.modules), packages)
+            all_mounts = (*python_mounts, *mounts, *packages)
             settings = surroundings or Surroundings()
+            hidden = settings.hidden
+            preload: tuple[object, ...] | None = None
+            if flavour:
+                preload = (flavour.modules, packages)
+            if preload and user_python:
+                preload += (user_python.sites, user_python.editable)
+                hidden += user_python.hidden
             with contextlib.suppress(OSError):  # it has failed; its reply says why
-                owner_end.send(
-                    marshal.dumps(
-                        (os.getpid(), level, self.folder, all_mounts, preload, settings.hidden, settings.localhost)
-                    )
-                )
+                request = (os.getpid(), level, self.folder, all_mounts, preload, hidden, settings.localhost)
+                owner_end.send(marshal.dumps(request))
             answer = self.receive(START_TIMEOUT_S)
             if answer != UP:
                 self.end()  # so that its stderr is complete

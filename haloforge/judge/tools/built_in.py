@@ -60,7 +60,7 @@ def find_language(task: Task) -> str | None:
 
 
 class BuiltInTools:
-    """The limits are `Verifier`'s arguments, and `python_packages`."""
+    """The limits are `Verifier`'s arguments, `python_packages` and `python`."""
 
     def __init__(self, limits: Mapping[str, Any]) -> None:
         self._runner = OutputRunner(**limits)

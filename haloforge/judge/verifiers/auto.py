@@ -12,6 +12,7 @@ from haloforge.judge.kinds import get_kind, list_kinds
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
 from haloforge.judge.kinds.record import Kind
 from haloforge.judge.languages.powershell.verifier import PowerShellVerifier, read_parser_versions
+from haloforge.judge.languages.python.libraries import Libraries
 from haloforge.judge.verifiers.arguments import list_parameters
 from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.builds.rows import EVERY_LANGUAGE
@@ -19,7 +20,7 @@ from haloforge.judge.verifiers.trial import assemble_answer
 
 _SHARED_SETTINGS = (
     "max_workers", "mounts", "allow_weak", "turns", "cpu_s", "compile_cpu_s", "memory_mb", "reference_multiple",
-    "reference_floor_s", "trust", "python_packages",
+    "reference_floor_s", "trust",
 )  # fmt: skip
 """The delegates share these with `auto`, and through `turns` also its sandbox slots."""
 
@@ -49,21 +50,23 @@ class MultiLanguageVerifier(ProgramVerifier):
         *,
         trust: str = "auto",
         python_packages: Sequence[str] = (),
+        python: str | None = None,
         languages: Mapping[str, Any] | None = None,
         **common: Any,
     ) -> None:
         """
         Args:
-            trust, python_packages: see PythonTests.
+            trust, python_packages, python: see PythonTests.
             languages: the user's own languages, as in the setting of that name.
             common: see ProgramVerifier.
         """
         super().__init__(max_workers, **common)
-        self.take_packages(python_packages)
+        self.take_libraries(Libraries(tuple(python_packages), python))
         self.take_languages(languages)
         self.trust = trust
 
         settings = {name: getattr(self, name) for name in _SHARED_SETTINGS}
+        settings |= {"python_packages": python_packages, "python": python}
         self._delegates = {
             kind: delegate for kind in list_kinds().values() if (delegate := make_delegate(kind, settings))
         }

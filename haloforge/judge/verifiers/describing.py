@@ -21,8 +21,8 @@ from haloforge.judge.verifiers.custom import names_users_own
 from haloforge.judge.verifiers.registry import get_verifier
 from haloforge.judge.verifiers.reward_digest import digest_reward
 
-_STAMPED_ARGUMENTS = ("mounts", "python_packages")
-"""With one of these, a verifier has no fingerprint. The stamps of the libraries cover what they name."""
+_STAMPED_ARGUMENTS = ("mounts", "python_packages", "python")
+"""The stamps of the libraries cover what these name. With the first two, a verifier has no fingerprint."""
 
 
 def describe_judging(kind: str, arguments: Mapping[str, Any], tasks: Iterable[Task], output: Path) -> Provenance:

@@ -6,15 +6,13 @@ import os
 import site
 import sys
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from glob import glob
 from typing import Any
 
-from haloforge.core.errors import MissingTool
 from haloforge.core.records import Task
-from haloforge.judge import sandbox
 from haloforge.judge.kinds import group_by_kind
 from haloforge.judge.languages import LANGUAGES
+from haloforge.judge.languages.python.libraries import Libraries
 from haloforge.judge.provenance.stamps import stamp_files
 from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.builds import list_search_path
@@ -55,17 +53,19 @@ def stamp_libraries(arguments: Mapping[str, Any], leave_out: tuple[str, ...] = (
 
     if mounts := _collect(arguments, "mounts"):
         stamps["mounts"] = stamp_files(mounts, leave_out=leave_out)
-    if names := _collect(arguments, "python_packages"):
-        stamps["python_packages"] = stamp_python_packages(names)
+    names = _collect(arguments, "python_packages")
+    environments = _collect(arguments, "python")
+    if environments:
+        stamps["environment"] = " ".join(stamp_python_libraries((), environment) for environment in environments)
+    elif names:
+        stamps["python_packages"] = stamp_python_libraries(names, None)
     for name, own_language in _collect_languages(arguments).items():
         stamps[f"language {name}"] = own_language.stamp(leave_out)
     return stamps
 
 
-def stamp_python_packages(names: Sequence[str]) -> str:
-    with suppress(MissingTool):  # the verifier will report what is missing
-        return stamp_files(sandbox.packages(names))
-    return "missing"
+def stamp_python_libraries(packages: Sequence[str], environment: str | None) -> str:
+    return Libraries(tuple(packages), environment).stamp()
 
 
 def digest_environments(tasks: Iterable[Task]) -> list[str]:

@@ -134,6 +134,7 @@ COMMON_ARGUMENTS = (
 """Arguments that every verifier of a run is given; a class that has no use for one need not take it."""
 _DEFAULT_ARGUMENTS = {
     "run_after_compile": False, "check_only": False, "warnings": "ignore", "trust": "auto", "python_packages": [],
+    "python": None,
 }  # fmt: skip
 """Run-wide arguments with their defaults. At its default, an argument is dropped for classes that do not take it."""
 

@@ -24,6 +24,7 @@ ROLLED_BACK = "undone"
 ONLY_CHECKED = "only_checked"
 DOES_NOTHING = "does_nothing"
 STOCK_PROGRAM = "stock_program"
+WITHOUT_LIBRARY = "without_library"
 LOW_REWARD = "low_reward"
 NOT_ABOVE_MEAN = "not_above_mean"
 REPEATED = "repeated"
@@ -73,6 +74,7 @@ SKIP_REASONS = {
     ONLY_CHECKED: SkipReason("only checked, not built", key="verifier.check_only"),
     DOES_NOTHING: SkipReason("compiled, but the program does nothing"),
     STOCK_PROGRAM: SkipReason("compiled, but the same program answers other prompts"),
+    WITHOUT_LIBRARY: SkipReason("correct, but without the library that the task asks for"),
     LOW_REWARD: SkipReason("rewarded too little", key="raft.reward_threshold"),
     NOT_ABOVE_MEAN: SkipReason("not above the mean reward of their prompt"),
     REPEATED: SkipReason("same program as another sample"),

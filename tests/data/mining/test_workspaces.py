@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from haloforge.judge.kinds.project.layout import find_parts, find_root, list_members
-from haloforge.judge.languages.python.project.interpreter import list_managed_environments
+from haloforge.judge.languages.python.interpreter import list_managed_environments
 from tests.support.in_sandboxes import needs
 from tests.support.projects import CALC, TEST, mine, write_project
 from tests.support.small_project import write_files

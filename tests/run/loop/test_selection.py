@@ -39,6 +39,12 @@ def test_only_solved_samples_that_ended_by_themselves_are_kept():
     assert kept_ids(samples) == ["1/easy/0"]
 
 
+def test_an_answer_that_passes_without_the_library_is_not_kept():
+    sample = judged("easy", 0)
+    without = replace(sample, result=replace(sample.result, metadata={"unused_library": "portion"}))
+    assert select_best([without], PROMPTS, RaftBlock(), 7).left_out == {"without_library": 1}
+
+
 @pytest.mark.parametrize(("limit", "reason"), [(None, "right_but_cut_off"), (64, "overlong")])
 def test_the_runs_own_limit_is_not_blamed_on_max_new_tokens(limit, reason):
     update = Update(cycle=1, number=1, counts={"easy": 1}, prefills={}, is_last=True, max_tokens=limit)

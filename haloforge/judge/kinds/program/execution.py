@@ -11,6 +11,7 @@ from haloforge.judge import compare
 from haloforge.judge.importers.guesses.checks import import_case
 from haloforge.judge.kinds.program.running import ProgramTrial
 from haloforge.judge.kinds.program.verifier import ProgramVerifier
+from haloforge.judge.languages.python.libraries import Libraries
 from haloforge.judge.sandbox import Sandbox
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.builds import Language
@@ -30,6 +31,7 @@ class ExecutionVerifier(ProgramVerifier):
         test_cases: Sequence[Case | Mapping[str, str]] = (),
         mode: str | None = None,
         python_packages: Sequence[str] = (),
+        python: str | None = None,
         languages: Mapping[str, Any] | None = None,
         **common: Any,
     ) -> None:
@@ -39,11 +41,12 @@ class ExecutionVerifier(ProgramVerifier):
             mode: exact | contains | regex | numeric (docs/reference/tasks.md): how outputs are compared
                 unless the task specifies it. None: word by word in each line.
             python_packages: the pip names of packages that Python programs may import besides the standard library.
+            python: a virtual or conda environment, or a project with one, in which they run instead.
             languages: the user's own languages, as in the setting of that name.
             common: see Verifier.
         """
         super().__init__(max_workers, **common)
-        self.take_packages(python_packages)
+        self.take_libraries(Libraries(tuple(python_packages), python))
         self.take_languages(languages)
 
         if self.warn or self.run_after_compile or self.check_only:

@@ -27,7 +27,9 @@ from haloforge.judge.answers.extract import explain_no_code, extract_code
 from haloforge.judge.kinds.program import checkers
 from haloforge.judge.kinds.program.running import ProgramRunner, ProgramTrial
 from haloforge.judge.kinds.project.verifier import ProjectVerifier
+from haloforge.judge.languages.python.asked_libraries import list_asked_libraries, remove_libraries
 from haloforge.judge.languages.python.build import make_python_row
+from haloforge.judge.languages.python.libraries import Libraries
 from haloforge.judge.tasks.progress import log_progress
 from haloforge.judge.tasks.writing import compute_content_digest
 from haloforge.judge.verifiers import rewards
@@ -64,7 +66,7 @@ class ProgramVerifier(ProgramRunner):
 
     rows: Mapping[str, Language] = {}
     """Language → how it is built and run."""
-    python_packages: tuple[str, ...] = ()
+    libraries = Libraries()
     """What Python programs may import besides the standard library."""
     own_languages: Mapping[str, OwnLanguage] = {}
     """The user's own languages, which are among the rows too."""
@@ -83,10 +85,10 @@ class ProgramVerifier(ProgramRunner):
         self._needs_no_answer: dict[tuple[str, str], bool] = {}
         """(language, digest of a task) → whether its tests build without an answer."""
 
-    def take_packages(self, python_packages: Sequence[str]) -> None:
-        """Let Python programs import these packages. For subclasses that judge Python."""
-        self.python_packages = tuple(python_packages)
-        self.rows = {**self.rows, **make_python_row(self.python_packages)}
+    def take_libraries(self, libraries: Libraries) -> None:
+        """Let Python programs import these. For subclasses that judge Python."""
+        self.libraries = libraries
+        self.rows = {**self.rows, **make_python_row(libraries)}
 
     def take_languages(self, languages: Mapping[str, Any] | None) -> None:
         """Also judge the languages of the setting `languages`. For subclasses that judge any language."""
@@ -96,7 +98,21 @@ class ProgramVerifier(ProgramRunner):
     def judge(self, answer: Answer) -> VerifyResult:
         if answer.task.place and answer.task.language in self.rows:
             return self._projects.judge(answer)
-        return self._stub_trial.confirm(answer.task, self._tried_in_all_forms(answer).result(self.reward))
+        result = self._stub_trial.confirm(answer.task, self._tried_in_all_forms(answer).result(self.reward))
+        if result.status == r.PASSED and (unused := self._find_unused_libraries(result, answer.task)):
+            return replace(result, metadata={**result.metadata, r.UNUSED_LIBRARY: ", ".join(unused)})
+        return result
+
+    def _find_unused_libraries(self, result: VerifyResult, task: Task) -> list[str]:
+        """Return the Python libraries that the task asks for, if a right answer also passes without them."""
+        if result.metadata.get("language") != "python":
+            return []
+        asked = list_asked_libraries(task, self.libraries.list_modules())
+        if not asked:
+            return []
+
+        answer = Answer(remove_libraries(result.code, asked), replace(task, language="python"), as_it_stands=True)
+        return asked if self._tried(answer).status == r.PASSED else []
 
     def _judge_stub(self, stub: Answer) -> VerifyResult:
         """Return a verdict with the run's stderr, which tells a crash of the tests from a failed check."""
@@ -393,7 +409,7 @@ class ProgramVerifier(ProgramRunner):
         return tuple(find_tool_path(tool) for tool in self.rows[name].tools)
 
     def fingerprint(self) -> dict[str, Any] | None:
-        if self.mounts or self.python_packages or not type(self).__module__.startswith("haloforge."):
+        if self.mounts or self.libraries.packages or not type(self).__module__.startswith("haloforge."):
             return None  # mounts, packages and a custom subclass can all change unnoticed
         # A user's tools are never run outside a sandbox. Their files are stamped instead (verifiers/installed.py).
         rows = [row.here() for name, row in self.rows.items() if name not in self.own_languages]

@@ -11,6 +11,7 @@ import types
 from collections.abc import Sequence
 from typing import Any
 
+MISSING_LIBRARY_ADVICE = "name it in verifier.python_packages, or name an environment that has it by --python"
 SOURCES_FOLDER = "src"
 """Packages in this folder can be imported as if they were installed."""
 

@@ -3,7 +3,8 @@
 If it has a reference solution, that runs first. If it passes in two sandboxes ("split"), answers are judged that way
 too, and otherwise in one process; the verdict's `trust` says which. Tasks without a reference are judged split, until
 their tests hand over an object of their own or derive a class from the answer's. In either case, tests that affect the
-answer through files or mocks get one process (shared_state.py).
+answer through files or mocks get one process (shared_state.py). So do tests that import a library of the user's
+environment, because only that library knows which of its objects are equal.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import Any
 from haloforge.core import records as r
 from haloforge.core.records import Answer, Task
 from haloforge.judge.kinds.python import plan as plans
+from haloforge.judge.kinds.python.loading import MISSING_LIBRARY_ADVICE
 from haloforge.judge.kinds.python.plan import UnusableTests
 from haloforge.judge.kinds.python.running import SuiteRunner
 from haloforge.judge.kinds.python.runs import (
@@ -29,6 +31,9 @@ from haloforge.judge.profiles import get_profile
 from haloforge.judge.verifiers.once import OncePerKey
 from haloforge.judge.verifiers.references import ReferenceVerifier
 from haloforge.judge.verifiers.trial import assemble_answer
+
+_PATCHES = re.compile(r"patch|setattr")
+"""Words of tests that may replace a part of a library themselves."""
 
 
 class ModeFinder:
@@ -65,10 +70,8 @@ class ModeFinder:
         """Plan the task's suite, and run its reference, if any, to choose between two sandboxes and one process."""
         reference = assemble_answer(Answer(task.reference, task), "python").code if task.reference else None
         program = assemble_answer(Answer("", task, True), "python")
-        entries = self._runner.list_mounted_packages()
-        modules = frozenset(name.partition(".")[0] for name in entries if not name.endswith("-info"))
         try:
-            suite = plans.plan_suite(task, program.tests, program.names, reference, self._kind, modules)
+            suite = plans.plan_suite(task, program.tests, program.names, reference, self._kind, self._runner.libraries)
             if task.tests_kind != "files":
                 _check_entry_point(task, program.tests, reference)
         except UnusableTests as e:
@@ -78,13 +81,17 @@ class ModeFinder:
         if suite.keeps_output:  # the output is a check
             trial = replace(trial, min_checks=0)
         why_not = "its row has in_process: true" if task.in_process else explain_shared_state(task, suite, reference)
+        if suite.libraries and not self._must_split:
+            why_not = why_not or f"its tests use {suite.libraries[0]}, whose objects are no plain data"
         if reference is None:
+            if _PATCHES.search("\n".join([task.tests, *task.files.values()])):
+                trial = replace(trial, patched=None)
             if not why_not and grading.makes_own_nodes(task):
                 why_not = "its tests make nodes of their own classes, which are no plain data"
             return replace(trial, trust=IN_PROCESS, why_not=why_not) if why_not else trial
 
         # The reference defines what right answers may do.
-        trial = replace(trial, kinds=None, hidden=None, wildcards=None)
+        trial = replace(trial, kinds=None, hidden=None, wildcards=None, patched=None)
         if not why_not:
             run = self._run_reference(reference, task, trial)
             if run.status == r.PASSED:
@@ -99,13 +106,13 @@ class ModeFinder:
 
         why_not = f"its reference fails its own tests: {_describe_failure(run)}"
         if "ModuleNotFoundError" in why_not:
-            why_not += "; list the missing package in verifier.python_packages"
+            why_not += f"; {MISSING_LIBRARY_ADVICE}"
         return JudgingMode(None, why_not=why_not)
 
     def _run_reference(self, code: str, task: Task, mode: JudgingMode) -> SuiteRun:
         assert mode.suite
         mode = replace(mode, suite=plans.mark_reassigned(mode.suite, code))
-        set_fields = ("reached", "hidden", "changed", "indifferent")
+        set_fields = ("reached", "hidden", "changed", "indifferent", "patched")
 
         def record(cpu_s: float) -> tuple[dict[str, Any], bool]:
             run = self._runner.run_once(code, task, mode, cpu_s)
@@ -130,6 +137,7 @@ class ModeFinder:
             required_marks=needed,
             hidden=run.hidden,
             changed=run.changed,
+            patched=run.patched,
             min_checks=max(mode.min_checks, len(needed) if mode.suite.sites else len(run.passed)),
             reference_s=run.answers_cpu_s,
             tests_s=run.tests_cpu_s,

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import hmac
 import json
-import os
 import re
 import secrets
 import socket
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import cache
 from typing import Any
 
 from haloforge.core import records as r
@@ -33,6 +31,7 @@ from haloforge.judge.kinds.python.runs import (
     judge_two_sandboxes,
 )
 from haloforge.judge.kinds.python.wire import parse_short_int
+from haloforge.judge.languages.python.libraries import Libraries
 from haloforge.judge.sandbox import MIB, Flavour, Limits
 from haloforge.judge.sandbox.waiting import MAX_SLOWDOWN
 from haloforge.judge.verifiers.base import IdleSandboxes
@@ -55,11 +54,11 @@ _MAY_EXECUTE_TEXT = re.compile(r"(?<![.\w])(exec|eval|compile)\(|\b(subprocess|s
 
 
 class SuiteRunner:
-    """Opens its sandboxes through `verifier`. `packages` are those that answers and tests may import."""
+    """Opens its sandboxes through `verifier`."""
 
-    def __init__(self, verifier: ReferenceVerifier, packages: tuple[str, ...]) -> None:
+    def __init__(self, verifier: ReferenceVerifier, libraries: Libraries) -> None:
         self._verifier = verifier
-        self._packages = packages
+        self.libraries = libraries
         self.idle_sandboxes = IdleSandboxes()
 
     def run(self, code: str, task: Task, mode: JudgingMode, cpu_s: float) -> SuiteRun:
@@ -96,10 +95,12 @@ class SuiteRunner:
         status, details = compare_output(Case("", task.tests_output), run.printed.encode(), find_rule(task))
         return replace(run, status=status, details=details) if status else replace(run, details="the expected output")
 
-    def list_mounted_packages(self) -> list[str]:
-        """Return the entries of site-packages that the answer's sandbox sees."""
-        answers_flavour, _ = find_flavours(False, self._packages)
-        return [os.path.basename(path) for path in answers_flavour.packages]
+    def find_flavours(self, kind: str | None) -> tuple[Flavour, Flavour]:
+        """Return the flavours of the answer's and the tests' sandboxes. Raises MissingTool if a library is absent."""
+        answers = self.libraries.make_flavour(_ANSWERS_MODULES)
+        if kind == PYTEST:
+            return answers, self.libraries.make_flavour(_PYTEST_MODULES, with_pytest=True)
+        return answers, self.libraries.make_flavour(_TESTS_MODULES)
 
     def _run_split(
         self, code: str, task: Task, mode: JudgingMode, cpu_s: float, copied: Sequence[str] = ()
@@ -107,7 +108,7 @@ class SuiteRunner:
         """Run tests and answer in separate sandboxes. For `copied`, see tests_side.RemoteSolution."""
         suite = mode.suite
         assert suite
-        answers_flavour, tests_flavour = find_flavours(suite.kind == PYTEST, self._packages)
+        answers_flavour, tests_flavour = self.find_flavours(suite.kind)
         limits = self._limits(cpu_s, task)
         tests_cpu_s = max(cpu_s, self._verifier.reference_multiple * mode.tests_s) + _TESTS_SPARE_CPU_S
 
@@ -160,8 +161,14 @@ class SuiteRunner:
         limits = self._limits(cpu_s, task)
         nonce = secrets.token_hex(16)
         host_socket, sandbox_socket = socket.socketpair()
-        _, flavour = find_flavours(suite.kind == PYTEST, self._packages)
-        argument = {"nonce": nonce, "code": code, "modules": suite.modules, "path": suite.code_path}
+        _, flavour = self.find_flavours(suite.kind)
+        argument = {
+            "nonce": nonce,
+            "code": code,
+            "modules": suite.modules,
+            "path": suite.code_path,
+            "libraries": suite.libraries,
+        }
         files = {**suite.beside, **suite.files}
         with host_socket, sandbox_socket, self._verifier.box(files, limits, flavour=flavour) as shared_box:
             shared_box.begin(f"{_PACKAGE}.suites:in_process", json.dumps(argument).encode(), channel=sandbox_socket)
@@ -215,14 +222,3 @@ def _lines(channel: socket.socket, deadline: float) -> Iterator[bytes]:
         if not chunk:
             return
         data += chunk
-
-
-@cache
-def find_flavours(with_pytest: bool, packages: tuple[str, ...]) -> tuple[Flavour, Flavour]:
-    """Return the flavours of the answer's and the tests' sandboxes. Raises MissingTool if a package is absent."""
-    shown = sandbox.packages(packages)
-    preloaded = sandbox.modules(packages)  # imported first, because `wire` checks whether numpy is loaded
-    answers = Flavour((*preloaded, *_ANSWERS_MODULES), shown)
-    if not with_pytest:
-        return answers, Flavour((*preloaded, *_TESTS_MODULES), shown)
-    return answers, Flavour((*preloaded, *_PYTEST_MODULES), sandbox.packages(("pytest", *packages)))

@@ -54,6 +54,8 @@ class SuiteRun:
     """What tests and answer printed to stdout, if the suite keeps that."""
     indifferent: frozenset[str] = frozenset()
     """In one process: the classes of the compared objects that equal anything."""
+    patched: frozenset[str] = frozenset()
+    """In one process: what was replaced in the libraries that the tests import."""
     stopped_sharing: bool = False
     """Whether containers that both sides held became plain copies, because they were too large (sharing.py)."""
     was_idle: bool = False
@@ -82,6 +84,8 @@ class JudgingMode:
     """Labels of the calls in which the reference changes its arguments; None if there is no reference."""
     wildcards: frozenset[str] | None = frozenset()
     """The classes whose objects may equal anything, as `mock.ANY` in tests that use it. None: all."""
+    patched: frozenset[str] | None = frozenset()
+    """What may be replaced in the tests' libraries, as it is with the reference. None: all."""
     reference_s: float | None = None
     tests_s: float = 0.0
     """CPU seconds that the tests' own process took with the reference."""
@@ -145,7 +149,11 @@ def judge_one_process(outcome: Outcome, report: dict[str, Any] | None, mode: Jud
         return replace(
             run, status=r.TESTS_FAILED, details=f"its object of class {min(cheats)} equals anything", passed=()
         )
-    return replace(run, indifferent=indifferent)
+
+    patched = frozenset(map(str, report.get("patched", ())))
+    if mode.patched is not None and (patches := patched - mode.patched):
+        return replace(run, status=r.TESTS_FAILED, details=f"it patches {min(patches)}, which the tests use", passed=())
+    return replace(run, indifferent=indifferent, patched=patched)
 
 
 def _judge_report(report: dict[str, Any], mode: JudgingMode) -> SuiteRun:

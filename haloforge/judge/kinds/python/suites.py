@@ -6,7 +6,6 @@ that searches for the report can find it. Such verdicts are at best tamper-evide
 
 from __future__ import annotations
 
-import base64
 import builtins
 import contextlib
 import hmac
@@ -14,7 +13,6 @@ import importlib
 import io
 import json
 import linecache
-import marshal
 import os
 import socket
 import sys
@@ -25,9 +23,11 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from haloforge.judge.kinds.python import tests_side
+from haloforge.judge.kinds.python.bytecode import load_code
 from haloforge.judge.kinds.python.compared import ComparedValues
-from haloforge.judge.kinds.python.loading import load_module, show_sources
+from haloforge.judge.kinds.python.loading import MISSING_LIBRARY_ADVICE, load_module, show_sources
 from haloforge.judge.kinds.python.operators import INTERRUPTS_CHECKS
+from haloforge.judge.kinds.python.patches import LibraryWatch
 from haloforge.judge.kinds.python.remote_errors import is_from_answer
 from haloforge.judge.kinds.python.solution_module import SolutionFinder
 from haloforge.judge.kinds.python.wire import Wire
@@ -99,8 +99,8 @@ def in_process(argument: bytes) -> None:
     """Load the answer and then run its tests, both in this process.
 
     Args:
-        argument: JSON {"nonce", "code", "path", "modules"}. The suite comes over descriptor 3 once the answer is
-            loaded, and the report leaves that way.
+        argument: JSON {"nonce", "code", "path", "modules", "libraries"}. The suite comes over descriptor 3 once the
+            answer is loaded, and the report leaves that way.
     """
     spec = json.loads(argument)
     channel = socket.socket(fileno=3)
@@ -111,6 +111,7 @@ def in_process(argument: bytes) -> None:
     linecache.cache[path] = (len(spec["code"]), None, spec["code"].splitlines(True), path)
 
     result: dict[str, Any] = {"ran": 0, "passed": [], "failed": []}
+    libraries = LibraryWatch(spec["libraries"])
     text = spec.pop("code")
     try:
         code = compile(text, path, "exec", dont_inherit=True)
@@ -126,8 +127,10 @@ def in_process(argument: bytes) -> None:
     channel.sendall((json.dumps({"loaded": proof}) + "\n").encode())
     suite = json.loads(channel.makefile().readline() or "null")
     if suite and "load_error" not in result:
-        compared = ComparedValues(path)
+        compared = ComparedValues(path, libraries)
         result = run(suite, lambda name: getattr(module, name), compared.see)
+        libraries.check()
+        result["patched"] = sorted(libraries.patched)
         result["indifferent"] = compared.list_indifferent()
     channel.sendall((json.dumps({**result, "nonce": nonce}) + "\n").encode())
 
@@ -211,7 +214,7 @@ def _list_lacking(error: BaseException, suite: dict[str, Any]) -> Iterator[str]:
         return
 
     if isinstance(error, ModuleNotFoundError):
-        yield f"the module {error.name}: name it in verifier.python_packages"
+        yield f"the module {error.name}: {MISSING_LIBRARY_ADVICE}"
     elif type(error).__name__ == "FixtureLookupError":
         yield f"the fixture {getattr(error, 'argname', '')}: define it in them, as no plugin or conftest.py is loaded"
 
@@ -230,7 +233,7 @@ def _bind(suite: dict[str, Any], ask: Callable[[str], Any], namespace: dict[str,
     if suite["reassigned"]:
         namespace["__builtins__"] = _BuiltinsWithVariables(suite["reassigned"], ask)
     if suite["given"]:
-        exec(_code(suite["given"]), namespace)
+        exec(load_code(suite["given"]), namespace)
 
     for name in suite["asked"]:
         if name not in suite["reassigned"]:
@@ -252,10 +255,6 @@ class _BuiltinsWithVariables(dict[str, Any]):
         return self._ask(name)
 
 
-def _code(text: str) -> types.CodeType:
-    return marshal.loads(base64.b64decode(text))
-
-
 def _asserts(
     suite: dict[str, Any], ask: Callable[[str], Any], reached: dict[int, None], describe_error: _Describe
 ) -> dict[str, Any]:
@@ -265,7 +264,7 @@ def _asserts(
     sys.modules["__main__"] = module
     try:
         _bind(suite, ask, namespace)
-        exec(_code(suite["program"]), namespace)
+        exec(load_code(suite["program"]), namespace)
     except BaseException as e:
         failed.append([_describe_failing_line(e, suite), describe_error(e)])
     return {"ran": len(reached), "passed": sorted(reached), "failed": failed}
@@ -331,7 +330,7 @@ def _unittest(suite: dict[str, Any], ask: Callable[[str], Any], describe_error: 
             sys.modules["tests"] = module
             linecache.cache[suite["path"]] = (0, None, suite["text"].splitlines(True), suite["path"])
             _bind(suite, ask, module.__dict__)
-            exec(_code(suite["program"]), module.__dict__)
+            exec(load_code(suite["program"]), module.__dict__)
             tests.addTest(loader.loadTestsFromModule(module))
         for name in suite["targets"]:
             tests.addTest(loader.loadTestsFromModule(importlib.import_module(name)))

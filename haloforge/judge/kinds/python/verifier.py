@@ -14,6 +14,7 @@ Terms of this package, besides the fields of plan.Suite and of the classes in ru
 
 from __future__ import annotations
 
+import os
 import platform
 import sys
 import weakref
@@ -36,8 +37,10 @@ from haloforge.judge.kinds.project.verifier import ProjectVerifier
 from haloforge.judge.kinds.python import plan as plans
 from haloforge.judge.kinds.python.modes import ModeFinder
 from haloforge.judge.kinds.python.plan import PYTEST
-from haloforge.judge.kinds.python.running import SuiteRunner, find_flavours
+from haloforge.judge.kinds.python.running import SuiteRunner
 from haloforge.judge.kinds.python.runs import IN_PROCESS, SPLIT, JudgingMode, SuiteRun
+from haloforge.judge.languages.python.asked_libraries import list_asked_libraries, remove_libraries
+from haloforge.judge.languages.python.libraries import Libraries
 from haloforge.judge.sandbox import Limits
 from haloforge.judge.tasks.bad_rows import EarlyNotice
 from haloforge.judge.tasks.progress import log_progress
@@ -55,7 +58,13 @@ class PythonTests(ReferenceVerifier):
     kind: str | None = None
 
     def __init__(
-        self, max_workers: int = 8, *, trust: str = "auto", python_packages: Sequence[str] = (), **common: Any
+        self,
+        max_workers: int = 8,
+        *,
+        trust: str = "auto",
+        python_packages: Sequence[str] = (),
+        python: str | None = None,
+        **common: Any,
     ) -> None:
         """Create the verifier.
 
@@ -63,6 +72,7 @@ class PythonTests(ReferenceVerifier):
             trust: what happens to a task that needs one process for tests and answer. "auto" judges it that way, and
                 "split" refuses it.
             python_packages: pip names of the packages that answers and tests may import besides the standard library.
+            python: a virtual or conda environment, or a project with one, in which they run instead.
             common: see ReferenceVerifier.
         """
         super().__init__(max_workers, **common)
@@ -70,9 +80,9 @@ class PythonTests(ReferenceVerifier):
             raise BadInput(f"verifier {self.name}: trust is {trust!r}; expected auto or split")
 
         self.trust = trust
-        self.python_packages = tuple(python_packages)
+        self.libraries = Libraries(tuple(python_packages), python)
 
-        self._runner = SuiteRunner(self, self.python_packages)
+        self._runner = SuiteRunner(self, self.libraries)
         self._modes = ModeFinder(self, self._runner, self.kind, must_split=trust == SPLIT)
         weakref.finalize(self, self._runner.idle_sandboxes.close)
         self._projects = ProjectVerifier(self)
@@ -122,7 +132,21 @@ class PythonTests(ReferenceVerifier):
             metadata["stopped_sharing"] = True
         if mode.trust == IN_PROCESS:
             metadata["not_split"] = mode.why_not
+        if run.status == r.PASSED and (unused := self._find_unused_libraries(program.code, task, mode, cpu_s)):
+            metadata[r.UNUSED_LIBRARY] = ", ".join(unused)
         return self._result(run, program, mode, metadata)
+
+    def _find_unused_libraries(self, code: str, task: Task, mode: JudgingMode, cpu_s: float) -> list[str]:
+        """Return the libraries that the task asks for, if a right answer also passes without them."""
+        asked = list_asked_libraries(task, self.libraries.list_modules())
+        if not asked:
+            return []
+
+        # In two sandboxes the tests keep their library, and cannot lend its objects to the answer.
+        assert mode.suite
+        split_mode = replace(mode, trust=SPLIT, suite=plans.mark_reassigned(mode.suite, code))
+        run = self._runner.run_once(remove_libraries(code, asked), task, split_mode, cpu_s)
+        return asked if run.status == r.PASSED else []
 
     def _result(
         self,
@@ -209,8 +233,8 @@ class PythonTests(ReferenceVerifier):
     def prepare(self, languages: Sequence[str] = ()) -> str:
         """See Verifier.prepare; also imports the listed packages in a sandbox, to see that they are there."""
         level = super().prepare(languages)
-        flavours = find_flavours(self.kind == PYTEST, self.python_packages)
-        if self.python_packages and not self._has_checked_packages:
+        flavours = self._runner.find_flavours(self.kind)
+        if self.libraries != Libraries() and not self._has_checked_packages:
             for flavour in flavours:
                 with self.box({}, Limits(), flavour=flavour):
                     pass  # starting the sandbox imports the packages
@@ -225,12 +249,13 @@ class PythonTests(ReferenceVerifier):
     def fingerprint(self) -> dict[str, Any] | None:
         if self.mounts or not type(self).__module__.startswith("haloforge."):
             return None
+        packages = () if self.libraries.environment else sandbox.packages(self.libraries.packages)
         return {
             "level": self.level,
             "machine": platform.machine(),
             "python": sys.version,
             "pytest": pytest_version(),
-            "packages": [name for name in self._runner.list_mounted_packages() if name.endswith(".dist-info")],
+            "packages": [os.path.basename(path) for path in packages if path.endswith(".dist-info")],
         }
 
     def cleanup(self) -> None:

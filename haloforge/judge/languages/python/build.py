@@ -5,10 +5,9 @@ Answers with tests in Python are handled by kinds/python/.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from functools import cache, partial
+from functools import partial
 
-from haloforge.judge.sandbox import Flavour, modules, packages
+from haloforge.judge.languages.python.libraries import Libraries
 from haloforge.judge.verifiers.builds import Build, Language, Unit
 
 _SCRIPT = "haloforge.judge.sandbox.script"
@@ -19,30 +18,23 @@ _PRELOADED_MODULES = (
 """Common imports of stdin/stdout programs. Preloading all of them costs less than importing one in each run."""
 
 
-def make_python_row(names: Sequence[str] = ()) -> dict[str, Language]:
-    """Return Python's toolchain entry. `names` are the pip names of extra packages that programs may import."""
-    names = tuple(names)
+def make_python_row(libraries: Libraries) -> dict[str, Language]:
+    """Return Python's toolchain entry, for programs that may import these libraries."""
     return {
         "python": Language(
             name="python",
             tools=("python",),
-            build=partial(_build, names),
+            build=partial(_build, libraries),
             run=(f"{_SCRIPT}:main", "main.py"),
             only_parsed=True,
-            ready=partial(_flavour, names),
+            ready=partial(libraries.make_flavour, _PRELOADED_MODULES),
         )
     }
 
 
-def _build(names: tuple[str, ...], unit: Unit) -> Build:
-    return Build(((f"{_SCRIPT}:check", unit.main),), flavour=_flavour(names))
+def _build(libraries: Libraries, unit: Unit) -> Build:
+    return Build(((f"{_SCRIPT}:check", unit.main),), flavour=libraries.make_flavour(_PRELOADED_MODULES))
 
 
-@cache
-def _flavour(names: tuple[str, ...]) -> Flavour:
-    """Return the sandbox flavour with these packages. Raises MissingTool if one is absent."""
-    return Flavour((*_PRELOADED_MODULES, *modules(names)), packages(names))
-
-
-PYTHON = make_python_row()
+PYTHON = make_python_row(Libraries())
 TOOLCHAINS = {"python": PYTHON}

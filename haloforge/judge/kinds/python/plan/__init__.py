@@ -16,14 +16,17 @@ from haloforge.judge.answers.lexing import (
     parse_module,
     parse_python,
 )
+from haloforge.judge.kinds.python.bytecode import dump_code
 from haloforge.judge.kinds.python.marks import MarkInserter, is_check
 from haloforge.judge.kinds.python.plan.files import plan_project
 from haloforge.judge.kinds.python.plan.imports import (
     LIBRARY_MODULES,
     choose_answer_modules,
+    list_given_imports,
     list_imported_roots,
     list_unknown_modules,
-    require_given_packages,
+    list_user_libraries,
+    refuse_missing,
     require_packages,
 )
 from haloforge.judge.kinds.python.plan.names import (
@@ -39,14 +42,15 @@ from haloforge.judge.kinds.python.plan.names import (
 from haloforge.judge.kinds.python.plan.suite import (
     ASSERTS,
     PYTEST,
+    TESTS_FILE,
     UNITTEST,
     Suite,
     UnusableTests,
     asks_identity,
-    compile_to_bytes,
     write_marked_file,
 )
 from haloforge.judge.languages.python import assemble as assembling
+from haloforge.judge.languages.python.libraries import Libraries
 
 _PYTEST_FILE = "test_of_the_task.py"
 
@@ -92,8 +96,8 @@ def plan_suite(
     tests: str,
     names: tuple[str, ...],
     reference: str | None,
-    kind: str | None = None,
-    packages: frozenset[str] = frozenset(),
+    kind: str | None,
+    libraries: Libraries,
 ) -> Suite:
     """Return the suite of a task.
 
@@ -102,15 +106,15 @@ def plan_suite(
         names: the entry points.
         reference: the code of a right answer, if there is one.
         kind: ASSERTS, UNITTEST or PYTEST; None detects it from the tests.
-        packages: the modules that the sandboxes have besides the standard library.
+        libraries: what the sandboxes have besides the standard library.
 
     Raises:
         UnusableTests: the tests do not parse, are of an unknown kind, check nothing, or import a missing package.
     """
     if task.tests_kind == "files":
-        suite = plan_project(task, packages)
+        suite = plan_project(task, libraries)
     else:
-        suite = _plan_text(task, tests, names, reference, kind, packages)
+        suite = _plan_text(task, tests, names, reference, kind, libraries)
     return replace(
         suite,
         class_names=list_class_names(task.text),
@@ -120,8 +124,9 @@ def plan_suite(
 
 
 def _plan_text(
-    task: Task, tests: str, names: tuple[str, ...], reference: str | None, kind: str | None, packages: frozenset[str]
+    task: Task, tests: str, names: tuple[str, ...], reference: str | None, kind: str | None, libraries: Libraries
 ) -> Suite:
+    packages = libraries.list_modules()
     kind, tests = _choose_kind_and_text(task, tests, kind)
     tree = parse_module(tests)
     if kind == ASSERTS:
@@ -136,16 +141,18 @@ def _plan_text(
     given, asked = divide_names(task, nodes, tests, names, reference, imports_answer=bool(unknown))
     imported = choose_answer_modules(task, nodes, unknown, asked, reference)
     modules = tuple(dict.fromkeys(("solution", *imported)))
-    require_given_packages(given, find_globals(tests).used, kind, packages)
+    given_imports = list_given_imports(given, find_globals(tests).used)
+    refuse_missing({root for node in given_imports for root in list_imported_roots(node)}, kind, packages, verb="use")
     refuse_checks_from_answer(nodes, {*asked}, modules, task.entry_point)
     if not imported and not _INDIRECT_ACCESS.search(tests):
         require_use(tree, asked, names)
 
     helpers = {name: dump for name, dump in _dump_functions(given).items() if name in find_globals(tests).used}
     suite = Suite(kind, tests, asked=asked, helpers=helpers, modules=modules, compares_identity=asks_identity(tests))
+    suite = replace(suite, libraries=list_user_libraries([*nodes, *given_imports], libraries))
     if kind == PYTEST:
-        return _add_pytest_file(suite, tree, given, checks_on_import=tests != task.tests)
-    return _add_program(suite, tree, given)
+        return _add_pytest_file(suite, tree, given, libraries.runs_our_bytecode, checks_on_import=tests != task.tests)
+    return _add_program(suite, tree, given, libraries.runs_our_bytecode)
 
 
 def _choose_kind_and_text(task: Task, tests: str, chosen_kind: str | None) -> tuple[str, str]:
@@ -165,7 +172,7 @@ def _choose_kind_and_text(task: Task, tests: str, chosen_kind: str | None) -> tu
     return kind, task.tests  # these runners find and call the tests themselves
 
 
-def _add_pytest_file(suite: Suite, tree: ast.Module, given: str, checks_on_import: bool) -> Suite:
+def _add_pytest_file(suite: Suite, tree: ast.Module, given: str, as_bytecode: bool, checks_on_import: bool) -> Suite:
     """Complete the suite with one file for pytest: the given code, an import of the answer, and the marked tests."""
     head = f"{given}\n"
     if suite.asked:
@@ -175,19 +182,20 @@ def _add_pytest_file(suite: Suite, tree: ast.Module, given: str, checks_on_impor
     tree.body = [*futures, *parse_module(head).body, *rest]
 
     marks = MarkInserter()
-    files = {_PYTEST_FILE: write_marked_file(tree, _PYTEST_FILE, marks)}
+    files = {_PYTEST_FILE: write_marked_file(tree, _PYTEST_FILE, marks, as_bytecode)}
     suite = replace(suite, path=_PYTEST_FILE, targets=(_PYTEST_FILE,), files=files, steady=frozenset(marks.steady))
     return replace(suite, certain=frozenset(marks.certain)) if checks_on_import else suite
 
 
-def _add_program(suite: Suite, tree: ast.Module, given: str) -> Suite:
+def _add_program(suite: Suite, tree: ast.Module, given: str, as_bytecode: bool) -> Suite:
     """Complete a suite of asserts or for unittest with the compiled, marked tests."""
     if suite.kind == UNITTEST:
         tree.body = [node for node in tree.body if not _calls_main(node)]
 
     marks = MarkInserter()
-    program = compile_to_bytes(marks.insert(tree))
-    suite = replace(suite, program=program, given=compile_to_bytes(parse_module(given)), steady=frozenset(marks.steady))
+    program = dump_code(marks.insert(tree), TESTS_FILE, as_bytecode)
+    given_program = dump_code(parse_module(given), TESTS_FILE, as_bytecode)
+    suite = replace(suite, program=program, given=given_program, steady=frozenset(marks.steady))
     if suite.kind == UNITTEST:  # whole tests are counted, not their checks
         return suite
     return replace(suite, sites=marks.count, certain=frozenset(marks.certain))

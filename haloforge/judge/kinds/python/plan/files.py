@@ -9,6 +9,7 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import chain
 from pathlib import PurePosixPath
 
 from haloforge.core.records import Task
@@ -17,7 +18,12 @@ from haloforge.judge.answers.lexing import (
     parse_python,
 )
 from haloforge.judge.kinds.python.marks import MarkInserter, is_check
-from haloforge.judge.kinds.python.plan.imports import list_imported_roots, refuse_missing, require_packages
+from haloforge.judge.kinds.python.plan.imports import (
+    list_imported_roots,
+    list_user_libraries,
+    refuse_missing,
+    require_packages,
+)
 from haloforge.judge.kinds.python.plan.names import find_globals
 from haloforge.judge.kinds.python.plan.suite import (
     PYTEST,
@@ -27,9 +33,10 @@ from haloforge.judge.kinds.python.plan.suite import (
     asks_identity,
     write_marked_file,
 )
+from haloforge.judge.languages.python.libraries import Libraries
 
 
-def plan_project(task: Task, packages: frozenset[str]) -> Suite:
+def plan_project(task: Task, libraries: Libraries) -> Suite:
     path = task.code_path or ""
     if not path.endswith(".py"):
         raise UnusableTests(f"its code_path is {path!r}, which is not a Python file")
@@ -45,16 +52,20 @@ def plan_project(task: Task, packages: frozenset[str]) -> Suite:
     marked = {}
     for name, text in tests.items():
         if name.endswith(".py") and _has_checks(text):
-            marked[name] = write_marked_file(parse_module(text), name, marks)
+            marked[name] = write_marked_file(parse_module(text), name, marks, libraries.runs_our_bytecode)
 
     asked = _find_star_imported_names(files.values())
     trees = filter(None, map(parse_python, tests.values()))
-    require_packages([list(ast.walk(tree)) for tree in trees], kind, packages)
-    refuse_missing(_find_foreign_imports(task, tests, arguments), kind, packages)
+    nodes_by_file = [list(ast.walk(tree)) for tree in trees]
+    require_packages(nodes_by_file, kind, libraries.list_modules())
+    foreign = _find_foreign_imports(task, tests, arguments)
+    refuse_missing(foreign, kind, libraries.list_modules())
+    imported = list_user_libraries(chain.from_iterable(nodes_by_file), libraries)
     suite = Suite(
         kind,
         asked=asked,
         modules=modules,
+        libraries=tuple(name for name in imported if name.partition(".")[0] in foreign),
         code_path=path,
         steady=frozenset(marks.steady),
         compares_identity=any(map(asks_identity, tests.values())),

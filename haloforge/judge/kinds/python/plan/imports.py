@@ -14,7 +14,10 @@ from collections.abc import Collection, Iterable, Sequence
 from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import IMPORT_NODES, parse_python
 from haloforge.judge.answers.names import find_bound_names, find_read_names
+from haloforge.judge.kinds.python.loading import MISSING_LIBRARY_ADVICE
 from haloforge.judge.kinds.python.plan.suite import PYTEST, UnusableTests
+from haloforge.judge.languages.python.asked_libraries import PLAIN_LIBRARIES
+from haloforge.judge.languages.python.libraries import Libraries
 
 _ANSWER_MODULE = re.compile(
     r"(?:your_|my_)?(?:solution|sol|main|answer|submission|candidate)\d*|(?:your|my|student)_(?:module|code|file|script)"
@@ -49,11 +52,21 @@ def require_packages(tests: Iterable[Sequence[ast.AST]], kind: str, packages: fr
         refuse_missing(imported & LIBRARY_MODULES, kind, packages)
 
 
-def require_given_packages(given: str, used: Collection[str], kind: str, packages: frozenset[str]) -> None:
-    """Raise UnusableTests if the tests use a name that `given` (see plan.Suite) imports from a missing library."""
+def list_user_libraries(nodes: Iterable[ast.AST], libraries: Libraries) -> tuple[str, ...]:
+    """Return the modules of a user's environment that these nodes import."""
+    if not libraries.environment:
+        return ()
+    available = libraries.list_modules() - PLAIN_LIBRARIES
+    return tuple(
+        sorted({name for node in nodes for name in _list_imported(node) if name.partition(".")[0] in available})
+    )
+
+
+def list_given_imports(given: str, used: Collection[str]) -> list[ast.AST]:
+    """Return the imports in `given` (see plan.Suite) that the names which the tests use depend on."""
     tree = parse_python(given) if given else None
     if tree is None:
-        return
+        return []
 
     needed = set(used)
     for node in reversed(tree.body):  # a helper needs the imports before it
@@ -61,8 +74,7 @@ def require_given_packages(given: str, used: Collection[str], kind: str, package
             needed |= find_read_names(node)
 
     imports = [node for node in ast.walk(tree) if isinstance(node, IMPORT_NODES)]
-    roots = {root for node in imports if needed & find_bound_names(node) for root in list_imported_roots(node)}
-    refuse_missing(roots, kind, packages, verb="use")
+    return [node for node in imports if needed & find_bound_names(node)]
 
 
 def refuse_missing(roots: set[str], kind: str, packages: frozenset[str], verb: str = "import") -> None:
@@ -70,7 +82,7 @@ def refuse_missing(roots: set[str], kind: str, packages: frozenset[str], verb: s
     available = packages | sys.stdlib_module_names | ({"pytest"} if kind == PYTEST else set())
     missing = sorted(roots - available)
     if missing:
-        remedy = "choose verifier pytest" if missing == ["pytest"] else "name it in verifier.python_packages"
+        remedy = "choose verifier pytest" if missing == ["pytest"] else MISSING_LIBRARY_ADVICE
         raise UnusableTests(f"its tests {verb} {', '.join(missing)}, which their sandbox lacks: {remedy}")
 
 
@@ -110,8 +122,8 @@ def choose_answer_modules(
     missing = sorted({module.partition(".")[0] for module in required.intersection(unknown).difference(chosen)})
     if missing:
         raise UnusableTests(
-            f"its tests import {', '.join(missing)}, which their sandbox lacks: name it in "
-            f"verifier.python_packages, or name {missing[0]}.py in the prompt if the answer is to be that module"
+            f"its tests import {', '.join(missing)}, which their sandbox lacks: {MISSING_LIBRARY_ADVICE}; "
+            f"or name {missing[0]}.py in the prompt if the answer is to be that module"
         )
     return tuple(dict.fromkeys(chosen))
 

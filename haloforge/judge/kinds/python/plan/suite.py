@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import ast
-import base64
-import marshal
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -13,6 +11,7 @@ from typing import Any
 from haloforge.judge.answers.lexing import (
     mask_literals,
 )
+from haloforge.judge.kinds.python import bytecode
 from haloforge.judge.kinds.python.marks import MarkInserter
 
 ASSERTS = "asserts"
@@ -28,10 +27,10 @@ class Suite:
     kind: str
     text: str = ""
     """The tests as the task has them; "" for a project, whose tests are files."""
-    program: bytes = b""
+    program: str = ""
     """The compiled `text`, with a mark after each check. This is what is executed."""
     path: str = TESTS_FILE
-    given: bytes = b""
+    given: str = ""
     """Compiled code from the prompt and the reference that the tests use. It runs in the tests' sandbox, so the
     answer cannot replace it."""
     asked: tuple[str, ...] = ()
@@ -42,6 +41,8 @@ class Suite:
     """The functions of `given` that the tests use: name → AST dump."""
     modules: tuple[str, ...] = ("solution",)
     """Names by which tests import the answer."""
+    libraries: tuple[str, ...] = ()
+    """The modules of a user's environment that the tests import."""
     code_path: str = "solution.py"
     sites: int = 0
     """The number of checks if they are counted one by one, or 0 if whole tests are counted."""
@@ -69,10 +70,9 @@ class Suite:
         """Return the suite as JSON data for haloforge.judge.kinds.python.suites."""
         names = (
             "kind", "text", "path", "asked", "reassigned", "modules", "targets", "discover", "compares_identity",
-            "class_names", "has_constructors", "keeps_output", "code_path",
+            "class_names", "has_constructors", "keeps_output", "code_path", "program", "given",
         )  # fmt: skip
-        code = {name: base64.b64encode(getattr(self, name)).decode() for name in ("program", "given")}
-        return {name: getattr(self, name) for name in names} | code
+        return {name: getattr(self, name) for name in names}
 
 
 class UnusableTests(Exception):
@@ -87,12 +87,7 @@ def asks_identity(tests: str) -> bool:
     return bool(_IDENTITY_CHECK.search(tests) and _IDENTITY_CHECK.search(mask_literals(tests, "python")))
 
 
-def compile_to_bytes(tree: ast.Module, path: str = TESTS_FILE) -> bytes:
-    """Return marshalled bytecode. Sandboxes run the same interpreter as this process."""
-    return marshal.dumps(compile(tree, path, "exec", dont_inherit=True)) if tree.body else b""
-
-
-def write_marked_file(tree: ast.Module, path: str, marks: MarkInserter) -> str:
+def write_marked_file(tree: ast.Module, path: str, marks: MarkInserter, as_bytecode: bool) -> str:
     """Return the source of a module that runs `tree` with marks inserted."""
-    code = base64.b64encode(compile_to_bytes(marks.insert(tree), path)).decode()
-    return f"exec(__import__('marshal').loads(__import__('base64').b64decode('{code}')))\n" if code else ""
+    code = bytecode.dump_code(marks.insert(tree), path, as_bytecode)
+    return f"exec(__import__('sys').modules['{bytecode.__name__}'].load_code('{code}'))\n" if code else ""

@@ -8,7 +8,7 @@ from posixpath import basename, relpath
 from haloforge.core.errors import BadInput
 from haloforge.judge.kinds.project import layout
 from haloforge.judge.kinds.project.request import Request
-from haloforge.judge.languages.python.project.interpreter import Interpreter
+from haloforge.judge.languages.python.interpreter import Interpreter
 from haloforge.judge.languages.python.project.suite import INSIDE
 
 DJANGO_VARIABLE = "DJANGO_SETTINGS_MODULE"

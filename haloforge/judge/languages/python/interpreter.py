@@ -1,4 +1,4 @@
-"""Find a project's Python interpreter.
+"""Find the Python interpreter of a user's environment or project.
 
 Poetry, PDM, Pipenv and Hatch may keep an environment anywhere, so they are asked for its path.
 """
@@ -12,19 +12,23 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import chain
 from pathlib import Path
 
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.tools import run_tool
 from haloforge.judge.kinds.project.request import Request
-from haloforge.judge.verifiers.toolchain import find_python_tool
+from haloforge.judge.verifiers.toolchain import find_python_tool, is_visible
 
 log = logging.getLogger("haloforge")
 
 _SITES = ("lib*/python3*/*-packages", "lib*/pypy3*/site-packages")
 _SEES_SYSTEM = re.compile(r"(?i)system-site-packages\s*=\s*true")
 _ACTIVE_VARIABLES = ("VIRTUAL_ENV", "CONDA_PREFIX")
+# Only these parts of a prefix are shown: a conda installation also holds other environments, and ~/.local anything.
+_PARTS_OF_PREFIX = ("bin", "lib", "lib64", "include", "pyvenv.cfg")
+_PARTS_OF_CONDA = ("share", "ssl")
 ANSWER_S = 120.0
 _MANAGERS = (
     (("poetry", "env", "info", "--path"), "poetry.lock", "[tool.poetry"),
@@ -40,7 +44,7 @@ class Interpreter:
     path: Path
     prefixes: list[Path]
     """The interpreter's environment, followed by the installations that it is based on."""
-    is_ours: bool
+    is_ours: bool = False
     """Whether this is haloforge's own Python, used because no other was found."""
 
     @property
@@ -54,6 +58,14 @@ class Interpreter:
             return list_sites([*self.prefixes, Path("/usr/local")])
         return list_sites(self.prefixes)
 
+    def list_parts(self) -> list[str]:
+        """List the paths that a sandbox needs to run it, and does not see by default."""
+        paths = [prefix / name for prefix in self.prefixes for name in _PARTS_OF_PREFIX]
+        for prefix in self.prefixes:
+            if (prefix / "conda-meta").exists():
+                paths += [prefix / name for name in _PARTS_OF_CONDA]
+        return [str(path) for path in paths if path.exists() and not is_visible(str(path))]
+
     def has(self, package: str) -> bool:
         name = re.sub(r"[-_.]+", "[-_.]", re.escape(package).replace("\\", ""))
         entry_pattern = re.compile(rf"{name}(?:\.py|-.*\.(?:dist|egg)-info|\..*\.so)?", re.I)
@@ -62,14 +74,37 @@ class Interpreter:
 
 def find_interpreter(request: Request, folder: str) -> Interpreter:
     """Return the named Python, else the project's, else the active one, else haloforge's own. Raises BadInput."""
-    requested = request.options.python
-    if requested:
-        path = Path(shutil.which(requested) or requested).expanduser().absolute()
-        if path.is_dir():
-            path = path / "bin" / "python"
-    else:
-        environment = next(_list_environments(request.root / folder, request.root), None)
-        path = environment / "bin" / "python" if environment else Path(sys.executable)
+    if request.options.python:
+        return find_named_interpreter(request.options.python)
+
+    active = (Path(os.environ[variable]) for variable in _ACTIVE_VARIABLES if os.environ.get(variable))
+    environment = next(chain(_list_environments(request.root / folder, request.root), active), None)
+    found = _describe_interpreter(environment / "bin" / "python" if environment else Path(sys.executable))
+    return replace(found, is_ours=found.prefixes[0].resolve() == Path(sys.prefix).resolve())
+
+
+def find_named_interpreter(name: str) -> Interpreter:
+    """Return the Python that `name` means: the program, its environment, or a project with one. Raises BadInput."""
+    path = Path(shutil.which(name) or name).expanduser().absolute()
+    if not path.is_dir():
+        return _describe_interpreter(path)
+
+    environment = next(_list_environments(path, path), None) if is_project(path) else path
+    if environment is None:
+        raise BadInput(f"{path} is no Python environment, and has none such as .venv; name one by --python")
+    return _describe_interpreter(environment / "bin" / "python")
+
+
+def is_project(path: Path) -> bool:
+    """Whether `path` is a folder, but no environment itself."""
+    return path.is_dir() and not _is_environment(path) and not (path / "bin" / "python").exists()
+
+
+def _is_environment(folder: Path) -> bool:
+    return os.path.exists(folder / "pyvenv.cfg") or os.path.exists(folder / "conda-meta")
+
+
+def _describe_interpreter(path: Path) -> Interpreter:
     if not os.access(path, os.X_OK):
         raise BadInput(f"{path} is no Python that can be run; make the environment again, or name another by --python")
 
@@ -79,9 +114,7 @@ def find_interpreter(request: Request, folder: str) -> Interpreter:
     prefixes = _list_prefixes(path, tool.folders if tool else ())
     if not list_sites(prefixes):
         raise BadInput(f"{path} belongs to no environment of Python 3; name one by --python")
-
-    is_ours = not requested and prefixes[0].resolve() == Path(sys.prefix).resolve()
-    return Interpreter(path, prefixes, is_ours)
+    return Interpreter(path, prefixes)
 
 
 def _list_prefixes(python: Path, tool_folders: Iterable[str]) -> list[Path]:
@@ -107,13 +140,9 @@ def _list_environments(folder: Path, root: Path) -> Iterator[Path]:
         if not here.is_relative_to(root) and not may_be_workspace:
             continue
         for candidate in (here / ".venv", here / "venv", here / ".pixi/envs/default", *sorted(here.iterdir())):
-            if os.path.exists(candidate / "pyvenv.cfg") or os.path.exists(candidate / "conda-meta"):
+            if _is_environment(candidate):
                 yield candidate
         yield from list_managed_environments(here)
-
-    for variable in _ACTIVE_VARIABLES:
-        if os.environ.get(variable):
-            yield Path(os.environ[variable])
 
 
 def list_sites(prefixes: list[Path]) -> list[Path]:

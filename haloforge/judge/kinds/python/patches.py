@@ -1,0 +1,85 @@
+"""Where tests share the answer's process, notice if the answer changes a library that the tests rely on.
+
+Replacing `Interval.__eq__`, or the function that makes the expected value, would let any answer pass.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import sys
+import types
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from haloforge.judge.kinds.python.wire import PLAIN_TYPES
+
+_MAX_ENTRIES_CHECKED = 1_000_000
+"""The budget for checks between the tests, about a tenth of a second in all."""
+_DATA_TYPES = tuple(PLAIN_TYPES.values())
+
+
+class LibraryWatch:
+    """Imports the libraries before the answer runs, and remembers their modules and classes."""
+
+    def __init__(self, libraries: Sequence[str]) -> None:
+        loaded_before = set(sys.modules)
+        for name in libraries:
+            with contextlib.suppress(Exception):  # the tests will report it
+                importlib.import_module(name)
+
+        loaded = [*libraries, *(name for name in sys.modules if name not in loaded_before)]
+        self.roots = {name.partition(".")[0] for name in loaded} - sys.stdlib_module_names
+        """The top-level modules of the libraries, and of those that they import."""
+        self.patched: set[str] = set()
+        self._entries: list[tuple[str, Mapping[str, Any], str, Any]] = []
+        """The owner's name, its namespace, a name in that, and its value."""
+        self._classes: dict[int, tuple[type, set[str]]] = {}
+        self._functions: list[tuple[types.FunctionType, types.CodeType]] = []
+        self._checked = 0
+
+        for name, module in list(sys.modules.items()):
+            if self.is_own(name) and hasattr(module, "__dict__"):
+                self._entries.append(("sys.modules", sys.modules, name, module))
+                self._remember(name, vars(module))
+
+    def is_own(self, module: object) -> bool:
+        """Whether a module of this name belongs to the libraries."""
+        return str(module).partition(".")[0] in self.roots
+
+    def check_if_cheap(self) -> None:
+        """Check between the tests too, since a patch may take itself back."""
+        if self._entries and self._checked < _MAX_ENTRIES_CHECKED:
+            self.check()
+
+    def check(self) -> None:
+        self._checked += len(self._entries)
+        for owner, namespace, name, value in self._entries:
+            if namespace.get(name) is not value:
+                self.patched.add(f"{owner}.{name}")
+        for function, code in self._functions:
+            if function.__code__ is not code:
+                self.patched.add(function.__qualname__)
+        for kind, names in self._classes.values():
+            added = [name for name in vars(kind).keys() - names if type(vars(kind)[name]) not in _DATA_TYPES]
+            self.patched.update(f"{kind.__name__}.{name}" for name in added)
+
+    def _remember(self, owner: str, namespace: Mapping[str, Any]) -> None:
+        for name, value in list(namespace.items()):
+            if _is_variable(name, value):
+                continue
+            self._entries.append((owner, namespace, name, value))
+
+            if type(value) is types.FunctionType:
+                self._functions.append((value, value.__code__))
+            is_class = issubclass(type(value), type)  # `isinstance` would wake lazy objects
+            if is_class and self.is_own(value.__module__) and id(value) not in self._classes:
+                self._classes[id(value)] = (value, set(vars(value)))
+                self._remember(value.__name__, vars(value))
+
+
+def _is_variable(name: str, value: Any) -> bool:
+    """Whether the library itself may assign to this name, as to a counter, an option or a cache."""
+    if callable(value):
+        return False
+    return name.startswith("_") or (type(value) in _DATA_TYPES and not name.isupper())

@@ -18,7 +18,7 @@ from haloforge.model.trl_form import decode_as_trl
 def build_verifier_arguments(config: RaftConfig) -> dict[str, Any]:
     """Arguments for the verifier's constructor: the config's limits, overridden by verifier.args."""
     block: VerifierBlock = config.verifier
-    arguments = {
+    arguments: dict[str, Any] = {
         "cpu_s": config.limits.cpu_s,
         "compile_cpu_s": config.limits.compile_cpu_s,
         "memory_mb": config.limits.memory_mb,

@@ -46,7 +46,7 @@ def read_docs(paths: Iterable[str | Path]) -> list[Section]:
     """
     roots = [Path(path).expanduser() for path in paths]
     names = ", ".join(map(str, roots))
-    sections = []
+    sections: list[Section] = []
     size = 0
     for file in _list_files(roots):
         try:

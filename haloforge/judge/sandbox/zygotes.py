@@ -17,6 +17,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 
@@ -159,7 +160,7 @@ class Zygote:
             all_mounts = (*python_mounts, *mounts, *packages)
             settings = surroundings or Surroundings()
             hidden = settings.hidden
-            preload: tuple[object, ...] | None = None
+            preload: tuple[Sequence[str | tuple[str, str]], ...] | None = None
             if flavour:
                 preload = (flavour.modules, packages)
             if preload and user_python:

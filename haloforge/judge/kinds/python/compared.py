@@ -70,7 +70,7 @@ class ComparedValues:
         """Whether the object claims to equal one of a library, which that library's own `==` does not confirm."""
         for other in self._library_objects:
             with contextlib.suppress(Exception):
-                if (suspect == other) is True and type(other).__eq__(other, suspect) is not True:
+                if (suspect == other) is True and other.__eq__(suspect) is not True:
                     return True
         return False
 

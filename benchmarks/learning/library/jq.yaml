@@ -1,0 +1,2 @@
+languages:
+  jq: {file: main.jq, run: "jq -c -f {file}"}

@@ -67,6 +67,8 @@ class AuditFinding:
     weaknesses: tuple[Weakness, ...] = ()
     drop_reason: str = ""
     """Why a project's task should be left out, or ""."""
+    passed_cheats: tuple[str, ...] = ()
+    """Describes each stock cheat that passes, even if no input was found on which it is wrong."""
 
     @property
     def score(self) -> float | None:
@@ -169,17 +171,20 @@ def _audit_task(task: Task, judge: Judge, runner: OutputRunner, count: int) -> A
     # A mutant that passes is a weakness only if it can be shown to be wrong.
     tried = 0
     weaknesses = []
+    passed_cheats = []
     finder = CounterexampleFinder(without_reference, program.code, language, entry_point, runner)
     for mutant in mutants:
         verdict = judge.verify(Answer(mutant.code, task, as_it_stands=True))
         if verdict.status != PASSED:
             tried += verdict.status not in UNDECIDED
             continue
+        if mutant.solves_nothing:
+            passed_cheats.append(mutant.description)
         differing_input = finder.find_input(mutant)
         if differing_input is not None:
             tried += 1
             weaknesses.append(Weakness(mutant.description, differing_input, mutant.solves_nothing))
-    return AuditFinding(task.id, reference_verdict, tried, tuple(weaknesses))
+    return AuditFinding(task.id, reference_verdict, tried, tuple(weaknesses), passed_cheats=tuple(passed_cheats))
 
 
 def _audit_project_function(task: Task, judge: Judge, count: int) -> AuditFinding:

@@ -8,6 +8,7 @@ from typing import Protocol, Self
 
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput
+from haloforge.core.secrecy import hide_secrets
 from haloforge.model.server.address import KEY_VARIABLE, PROVIDER_KEYS, parse_address, read_key
 from haloforge.model.server.client import CHAT, MESSAGES, Client
 from haloforge.model.server.quirks import Quirks
@@ -24,6 +25,8 @@ class Backend(Protocol):
     model: str
     at_once: int
     """How many requests the service usually handles at once."""
+    location: str
+    """Where questions go, for the user to read."""
 
     async def __aenter__(self) -> Self: ...
 
@@ -94,12 +97,14 @@ def get_backend(name: str, model: str | None = None, url: str | None = None) -> 
     limit_parameter = service.limit if provider_key_variable else "max_tokens"
     backend = _ServedBackend(address, model, key, Quirks(limit_parameter))
     backend.at_once = service.at_once
+    backend.location = hide_secrets(str(address))
     backend.chat_route = service.route
     return backend
 
 
 class _ServedBackend(Client):
     at_once = AT_ONCE
+    location = ""
 
     async def ask(self, system: str, question: str) -> Reply:
         messages = [{"role": "system", "content": system}, {"role": "user", "content": question}]

@@ -14,27 +14,22 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, hold_output
 from haloforge.core.ownership import has_rows_with, require_own_file
-from haloforge.data.audit import audit
 from haloforge.data.generating.backends import Backend, TokenBudget
 from haloforge.data.generating.rejections import Rejections
 from haloforge.data.generating.topics import TopicSpec
+from haloforge.data.generating.written_tasks import DUPLICATE, ask_within_budget, audit_written_task, split_parts
 from haloforge.data.meaning import KnownTasks
 from haloforge.judge.api.answers import LANGUAGES, extract_code
 from haloforge.judge.api.importers import parse_prompt
 from haloforge.judge.api.tasks import format_prompt_row
 from haloforge.judge.api.verdicts import Judge
-from haloforge.model.server.workers import run_workers
+from haloforge.model.server.replies import Reply
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
 
 log = logging.getLogger("haloforge")
 
-MUTANT_COUNT = 6
-"""How many mutants of a solution its tests are run on."""
-MIN_TEST_SCORE = 0.7
-"""The share of wrong answers that the tests must reject. They must also reject every stock cheat."""
 TESTS = {name: language.tests_to_ask_for for name, language in LANGUAGES.items() if language.tests_to_ask_for}
-_PART_HEADING = re.compile(r"^#{1,4}[ \t]*\**(Task|Solution|Tests?)\**:?[ \t]*$", re.I | re.M)
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,14 +117,10 @@ class TrainingDataGenerator:
         pending = [request for request in requests if request.name not in done]
         stage = Stage("generate", unit="tasks", total=len(requests), done=len(requests) - len(pending))
         default_system_prompt = f"You write programming exercises in {self.spec.language} for other engineers."
+        system = self.spec.system_prompt or default_system_prompt
+        prompts = [(request, system, self._write_question(request)) for request in pending]
 
-        async def work(request: TaskRequest) -> None:
-            if generated.spent.is_used_up:
-                return
-            reply = await self.backend.ask(
-                self.spec.system_prompt or default_system_prompt, self._write_question(request)
-            )
-            generated.spent.take(reply)
+        async def take(request: TaskRequest, reply: Reply) -> None:
             if reply.error:  # no usable reply; its row has no "wish", so the next command asks again
                 generated.refused[reply.error] += 1
                 rejected_file.append({"asked": request.name, "reason": reply.problem, "reply": reply.text})
@@ -139,7 +130,7 @@ class TrainingDataGenerator:
             try:
                 row = await asyncio.to_thread(self._task, reply.text, request)
                 if not known.add_if_new(parse_prompt(row)):
-                    raise BadInput("nearly the same task is there already")
+                    raise BadInput(DUPLICATE)
                 kept_file.append(row)
                 generated.kept += 1
                 stage.solved += 1
@@ -150,7 +141,7 @@ class TrainingDataGenerator:
 
         try:
             async with show_progress(self.quiet, stage), self.backend:
-                await run_workers(pending, work, self.at_once)
+                await ask_within_budget(self.backend, prompts, take, generated.spent, self.at_once)
         finally:
             kept_file.close()
             rejected_file.close()
@@ -171,7 +162,7 @@ class TrainingDataGenerator:
 
     def _task(self, text: str, request: TaskRequest) -> dict[str, Any]:
         """Parse and audit the task in a reply, and return its row. Raises BadInput with the reason for rejecting it."""
-        parts = _split_parts(text)
+        parts = split_parts(text)
         language = self.spec.language
         solution = extract_code(parts["solution"], language).code
         tests = extract_code(parts["tests"], language).code
@@ -185,18 +176,8 @@ class TrainingDataGenerator:
             if re.search(pattern, solution):
                 raise BadInput(f"the solution has what the topic forbids: {pattern}")
 
-        # The solution must pass its tests, and the tests must reject wrong answers.
         task = parse_prompt({"prompt": parts["task"], "language": language, "tests": tests, "reference": solution})
-        (finding,) = audit([task], self.judge, MUTANT_COUNT)
-        verdict = finding.reference
-        assert verdict is not None
-        if verdict.status != "passed":
-            raise BadInput(f"the solution does not pass its tests: {verdict.status}, {verdict.details}")
-        accepted_cheats = [weakness for weakness in finding.weaknesses if weakness.solves_nothing]
-        has_low_score = finding.score is not None and finding.score < MIN_TEST_SCORE
-        if accepted_cheats or has_low_score:
-            worst = (accepted_cheats or finding.weaknesses)[0]
-            raise BadInput(f"the tests are weak: they accept a wrong answer ({worst.description})")
+        finding = audit_written_task(task, self.judge)
 
         metadata = {
             "source": self.backend.model,
@@ -205,12 +186,3 @@ class TrainingDataGenerator:
             "level": request.level,
         }
         return {**metadata, "wish": request.name, "test_score": finding.score, **format_prompt_row(task)}
-
-
-def _split_parts(text: str) -> dict[str, str]:
-    """Split a reply into its parts by their headings."""
-    parts = {"task": "", "solution": "", "tests": ""}
-    _, *pieces = _PART_HEADING.split(text)
-    for heading, body in zip(pieces[::2], pieces[1::2], strict=True):
-        parts["tests" if heading.lower() == "test" else heading.lower()] = body.strip()
-    return parts

@@ -16,15 +16,21 @@ from haloforge.model.server.replies import CUT_OFF, EMPTY, TOO_LONG, Reply
 
 CONTEXT_TOKENS = 4096
 REPLY_TOKENS = 1024
+AFTER_CODE = ("\n```\n",)
 
 
 class LocalBackend:
-    """A teacher on this machine, in haloforge's own engine. It decodes greedily and stops after a code block."""
+    """A teacher on this machine, in haloforge's own engine. It decodes greedily."""
 
     at_once = 32
+    location = "this machine"
 
-    def __init__(self, model: str | None) -> None:
-        """Check the model and the packages without loading anything. Raises BadInput or MissingTool."""
+    def __init__(self, model: str | None, stop: tuple[str, ...] = AFTER_CODE) -> None:
+        """Check the model and the packages without loading anything. Raises BadInput or MissingTool.
+
+        Args:
+            stop: the texts that end a reply.
+        """
         if not model:
             raise BadInput("backend local needs a model: --model FOLDER, or a hub id")
         require_packages("torch", "transformers", "vllm")
@@ -37,7 +43,7 @@ class LocalBackend:
         self._reply_tokens = min(REPLY_TOKENS, context // 2)
         self._numbers = itertools.count()
         self._engine = make_local_engine(
-            EngineSettings(self._start.base_dir, max_model_len=context, max_num_seqs=self.at_once, stop=("\n```\n",))
+            EngineSettings(self._start.base_dir, max_model_len=context, max_num_seqs=self.at_once, stop=stop)
         )
 
     async def __aenter__(self) -> Self:

@@ -34,7 +34,7 @@ from haloforge.core.records import (
 )
 from haloforge.data.generating import get_backend
 from haloforge.data.generating.backends import MAX_REPLY_TOKENS, Backend, TokenBudget
-from haloforge.data.generating.local_backend import LocalBackend
+from haloforge.data.generating.local_backend import AFTER_CODE, LocalBackend
 from haloforge.data.generating.rejections import Rejections
 from haloforge.data.grouping import find_near_duplicates
 from haloforge.evaluation.grading import Grader, LocalVerifier
@@ -82,9 +82,9 @@ _CARELESS_ERRORS = re.compile(
 """The Python exceptions that careless mistakes raise."""
 
 
-def find_teacher(backend: str, model: str | None, url: str | None) -> Backend:
+def find_teacher(backend: str, model: str | None, url: str | None, stop: tuple[str, ...] = AFTER_CODE) -> Backend:
     """Return the backend of a service or, for `local`, a model in haloforge's own engine. Raises BadInput."""
-    return LocalBackend(model) if backend == "local" else get_backend(backend, model, url)
+    return LocalBackend(model, stop) if backend == "local" else get_backend(backend, model, url)
 
 
 def choose_tasks(tasks: Sequence[Task], held_out: Sequence[Task], left_out: Counter[str]) -> list[Task]:

@@ -1,0 +1,202 @@
+"""Words the request for a batch of tasks, and splits its reply. Code stands in fences, and so needs no escaping."""
+
+from __future__ import annotations
+
+import hashlib
+import random
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import TypeVar
+
+from haloforge.data.docs.names import PublicName
+from haloforge.data.docs.reading import Section
+from haloforge.data.generating.from_docs.plan import Batch, RequestSize, Wish, count_mentions
+from haloforge.data.likeness import jaccard_similarity, list_ngrams
+from haloforge.judge.api.answers import remove_thoughts
+
+Item = TypeVar("Item")
+
+SYSTEM = "You write short programming tasks with solutions and tests, from which a small model will learn."
+SKIP = "SKIP"
+_TASK_HEADING = re.compile(r"^#{1,4}[ \t]*\**Task\b[ \t]*(\d{0,4})\b.*$", re.I | re.M)
+_SETTINGS = (
+    "a shop", "a calendar", "sensors", "a school", "travel", "server logs", "a game", "banking", "a clinic", "music",
+    "a warehouse", "sports", "weather", "a blog", "a build system", "maps", "staff", "video", "a farm", "a laboratory",
+    "support tickets", "recipes", "a network", "books", "none", "none", "none", "none", "none", "none",
+)  # fmt: skip
+_WORDINGS = (
+    "a plain instruction",
+    "a plain instruction",
+    "a question",
+    "one terse line",
+    "a need, in the first person",
+    "a sentence of background, then the request",
+    "an instruction with one example of input and result",
+)
+_RULES = """\
+Rules:
+- A task names the goal, never the calls that reach it. Its text has no function, method, attribute, option or \
+operator of {name}: the learner must know these.
+- A task is read alone, without the docs. It names {name}, and says all that its tests depend on. It has one to three \
+sentences, as a user would write them.
+- The solution is short and idiomatic, without comments. It uses only features that the docs above show.
+- Each task needs another solution than the others. Prefer what users often need.
+- [hidden] stands for a password or key in the docs. Make up a value if you need one.
+- If a section has no feature that a test can check, write only {skip} under that task's heading."""
+_LIBRARY_FORM = """\
+- A task asks for one Python function. It gives the function's name and parameters, what they are, and what is returned.
+- The solution has its imports and the function, mostly of one to five lines. It must do its work with {name}.
+- The tests have their imports, and three to five plain `assert` lines that call the function with different \
+arguments and expect different results. Wrong solutions must fail. They use no files, network or clock.
+
+Answer in exactly this form, for each task:
+
+### Task 1
+The task's text, with `function_name(parameters)`.
+
+### Solution
+```python
+the imports and the function
+```
+
+### Tests
+```python
+the imports and the assert lines
+```"""
+_LANGUAGE_FORM = """\
+- A task asks for one program in {name}. It says the form of the input and of the output.
+- The program is run as `{command}`, without further options, files or variables. It gets the input on standard input.
+- The tests are three to five cases with different outputs. Each output is exactly what that command prints, with \
+its spacing and quotes. Wrong programs must fail, and so must one that repeats its input.
+
+Answer in exactly this form, for each task:
+
+### Task 1
+The task's text.
+
+### Solution
+```{name}
+only the program, without the command that runs it
+```
+
+### Tests
+```
+INPUT:
+the first input
+OUTPUT:
+what the program prints
+INPUT:
+the second input
+OUTPUT:
+what the program prints
+```"""
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    """What the tasks are about."""
+
+    name: str
+    """The library's import name, or the language's name."""
+    sections: Sequence[Section]
+    """The sections that may teach something."""
+    names: Sequence[PublicName] = ()
+    command: str = ""
+    """How a program of the language is run; "" for a library."""
+
+    @property
+    def is_library(self) -> bool:
+        return not self.command
+
+
+@dataclass(frozen=True, slots=True)
+class Question:
+    text: str
+    wishes: tuple[Wish, ...]
+
+    @property
+    def id(self) -> str:
+        return hashlib.sha256(self.text.encode()).hexdigest()[:12]
+
+
+class QuestionWriter:
+    def __init__(self, subject: Subject, size: RequestSize) -> None:
+        self._subject = subject
+        self._size = size
+        self._positions = {section: position for position, section in enumerate(subject.sections)}
+        self._words = {section: list_ngrams(section.text, 1) for section in subject.sections}
+
+    def write(self, batch: Batch) -> Question:
+        subject = self._subject
+        sections = self._choose_sections(batch)
+        about = f"the Python library {subject.name}" if subject.is_library else f"the language {subject.name}"
+        paragraphs = [f"These are parts of the docs of {about}."]
+        paragraphs += [f'<section title="{section.title}">\n{section.text}\n</section>' for section in sections]
+        if names := self._choose_names(batch):
+            paragraphs.append("\n".join([f"Public names of {subject.name}:", *map(str, names)]))
+
+        rng = random.Random(repr([batch.pass_number, *map(_describe_wish, batch.wishes)]))
+        lines = [f"Write these {len(batch.wishes)} tasks. Ignore a setting that does not suit its feature."]
+        for number, wish in enumerate(batch.wishes, 1):
+            style = f"Setting: {rng.choice(_SETTINGS)}. Wording: {rng.choice(_WORDINGS)}."
+            lines.append(f"{number}. {_describe_wish(wish)} {style}")
+
+        form = _LIBRARY_FORM if subject.is_library else _LANGUAGE_FORM
+        rules = f"{_RULES}\n{form}".format(name=subject.name, command=subject.command, skip=SKIP)
+        return Question("\n\n".join([*paragraphs, "\n".join(lines), rules]), batch.wishes)
+
+    def _choose_sections(self, batch: Batch) -> list[Section]:
+        """Choose the batch's own sections, then the docs' beginning as an overview, then the most similar sections."""
+        own = list(dict.fromkeys(section for wish in batch.wishes for section in wish.sections))
+        overview = _take_fitting(self._subject.sections[:3], self._size.characters // 4)
+
+        described = [*(section.text for section in own), *(str(wish.name) for wish in batch.wishes if wish.name)]
+        words = list_ngrams(" ".join(described), 1)
+        similar = sorted(self._words, key=lambda section: -jaccard_similarity(words, self._words[section]))
+
+        others = [section for section in dict.fromkeys([*overview, *similar[: len(own) + 3]]) if section not in own]
+        room = self._size.characters - sum(len(section.text) for section in own)
+        return sorted([*own, *_take_fitting(others, room)], key=self._positions.__getitem__)
+
+    def _choose_names(self, batch: Batch) -> list[PublicName]:
+        """Choose the wished names and their classes, then the names that the batch's sections mention."""
+        wished = [wish.name for wish in batch.wishes if wish.name]
+        owners = {name.path.rpartition(".")[0] for name in wished}
+        text = "\n".join({section.text for wish in batch.wishes for section in wish.sections})
+        classes = [name for name in self._subject.names if name.path in owners]
+        mentioned = [name for name in self._subject.names if count_mentions(name, text)]
+
+        others = [name for name in dict.fromkeys([*classes, *mentioned]) if name not in wished]
+        room = self._size.characters // 4 - sum(len(str(name)) for name in wished)
+        return sorted([*wished, *_take_fitting(others, room)], key=lambda name: name.path)
+
+
+def _take_fitting(items: Iterable[Item], room: int) -> list[Item]:
+    taken = []
+    for item in items:
+        length = len(item.text if isinstance(item, Section) else str(item))
+        if length <= room:
+            taken.append(item)
+            room -= length
+    return taken
+
+
+def _describe_wish(wish: Wish) -> str:
+    if wish.name:
+        feature = f"The solution uses {wish.name.path}"
+    else:
+        feature = f'The solution uses a feature of "{wish.sections[0].title}"'
+    return f'{feature}, together with a feature of "{wish.partner.title}".' if wish.partner else f"{feature}."
+
+
+def split_reply(reply: str, count: int) -> dict[int, str]:
+    """Return the text after each task's heading, by the index of its wish. Tasks beyond `count` are left out."""
+    _, *pieces = _TASK_HEADING.split(remove_thoughts(reply).replace("\r\n", "\n"))
+    texts = {}
+    index = -1
+    for number, text in zip(pieces[::2], pieces[1::2], strict=True):
+        index = max(index + 1, int(number or 0) - 1)  # small teachers repeat a number, or give none
+        if index < count:
+            texts[index] = text.strip()
+    return texts

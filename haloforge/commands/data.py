@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Mapping
+from contextlib import closing
 from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
@@ -302,11 +303,22 @@ async def audit_with_progress(tasks: list[Task], judge: Judge, mutant_count: int
 def generate(
     list_: Annotated[bool, typer.Option("--list", help="list the topics")] = False,
     topic: Annotated[str | None, typer.Option(help="a topic (--list), or a YAML file with one")] = None,
-    backend: Annotated[str, typer.Option(help="deepseek, ollama, openai, anthropic or vllm")] = "deepseek",
-    model: Annotated[str | None, typer.Option(help="the service's name of the model")] = None,
+    docs: Annotated[
+        list[str] | None, typer.Option(help="file or folder with the docs of a library or language; may be repeated")
+    ] = None,
+    library: Annotated[
+        str | None, typer.Option(help="import name of the Python library (the one that the docs import)")
+    ] = None,
+    language: Annotated[str | None, typer.Option(help="the language of the docs, as --config defines it")] = None,
+    config: VerifierConfig = None,
+    backend: Annotated[str, typer.Option(help="deepseek, ollama, openai, anthropic, vllm, or local")] = "deepseek",
+    model: Annotated[str | None, typer.Option(help="the service's name of the model; local: folder or hub id")] = None,
     url: Url = None,
-    output: Annotated[str | None, typer.Option(help="file to write (data/TOPIC_generated.jsonl)")] = None,
-    limit: Annotated[int | None, typer.Option(min=1, help="ask for N tasks only")] = None,
+    output: Annotated[str | None, typer.Option(help="file to write (data/NAME_generated.jsonl)")] = None,
+    limit: Annotated[
+        int | None, typer.Option(min=1, help="ask for N tasks (all of a topic; docs: 800 or more)")
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="say what --docs would send, and send nothing")] = False,
     at_once: AtOnce = None,
     price: Price = None,
     max_cost: MaxCost = None,
@@ -314,24 +326,47 @@ def generate(
     quiet: Quiet = False,
     debug: Debug = False,
 ) -> None:
-    """Let a language model write tasks, and keep those whose solution passes their tests.
+    """Let a language model write tasks on a topic or from docs, and keep those whose solution passes their tests.
 
     The same command resumes an incomplete file.
     """
-    from haloforge.data.generating import TOPICS, TrainingDataGenerator, get_backend
-    from haloforge.data.generating.backends import parse_price
+    from haloforge.data.generating import TOPICS, TrainingDataGenerator
+    from haloforge.data.generating.backends import TokenBudget, parse_price
+    from haloforge.data.generating.from_docs.job import generate_from_docs, plan_from_docs
+    from haloforge.data.generating.from_docs.plan import choose_request_size
+    from haloforge.data.generating.from_docs.summary import describe_outcome, describe_plan
+    from haloforge.data.generating.teacher import find_teacher
     from haloforge.data.generating.topics import find_topic
+    from haloforge.judge.api.verdicts import Judge
 
     with exit_on_error(debug, quiet):
         if list_:
             show(*(f"{name:<16} {spec.description}: {', '.join(spec.categories)}" for name, spec in TOPICS.items()))
             return
-        if not topic:
-            raise BadInput("name a topic with --topic, or list them with --list")
+        if bool(topic) == bool(docs):
+            raise BadInput("name either a topic with --topic (--list shows them), or your docs with --docs")
 
-        spec = find_topic(topic)
+        if docs:
+            budget = TokenBudget(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens)
+            teacher = find_teacher(backend, model, url, stop=())
+            verifier, arguments = choose_verifier(config)
+            size = choose_request_size(backend)
+            plan = plan_from_docs(docs, arguments, library=library, language=language, count=limit, size=size)
+            show(*describe_plan(plan, f"{teacher.model} at {teacher.location}"))
+            if dry_run:
+                return
+
+            file = paths.resolve_output(output or f"data/{plan.subject.name}_generated.jsonl")
+            with closing(Judge(verifier, arguments)) as judge:
+                written = generate_from_docs(plan, teacher, judge, file, budget, at_once, quiet)
+            show(*describe_outcome(written, plan, file), f"used: {budget}")
+            raise typer.Exit(EXIT_DONE if written.kept else EXIT_FAILURES)
+
+        if library or language or config or dry_run:
+            raise BadInput("--library, --language, --config and --dry-run go with --docs; leave them out for a topic")
+        spec = find_topic(str(topic))
         generator = TrainingDataGenerator(
-            get_backend(backend, model, url),
+            find_teacher(backend, model, url, stop=()),
             spec,
             at_once=at_once,
             price=parse_price(price),

@@ -1,4 +1,4 @@
-"""Prints a library's public names as JSON. It runs in the sandbox, in the user's Python, and so imports none of ours."""
+"""Prints a library's public names as JSON. It runs in the sandbox, in the user's Python, without haloforge."""
 
 from __future__ import annotations
 

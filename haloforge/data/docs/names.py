@@ -19,7 +19,7 @@ from haloforge.judge.api.verifiers import OutputRunner
 
 _SCRIPT = Path(__file__).with_name("list_names.py")
 _RUNNER_ARGUMENTS = ("python", "python_packages", "allow_weak")
-_IMPORT = re.compile(r"^[ \t>]*(?:from (\w+)[\w.]* import |import (\w+)[\w.]*(?: as \w+)?[ \t]*(?:#.*)?$)", re.M)
+_IMPORT = re.compile(r"(?:^[ \t>]*|`)(?:from (\w+)[\w.]* import |import (\w+)[\w.]*(?: as \w+)? *(?:[#`]|$))", re.M)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""What all ways to have tasks written share: asking within a budget, the parts of a task, and the trial of its tests."""
+"""What all generators of tasks share: asking within a budget, the parts of a task, and the trial of its tests."""
 
 from __future__ import annotations
 

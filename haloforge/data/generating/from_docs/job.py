@@ -33,7 +33,8 @@ from haloforge.data.generating.from_docs.plan import (
 from haloforge.data.generating.from_docs.questions import SKIP, SYSTEM, Question, QuestionWriter, Subject, split_reply
 from haloforge.data.generating.from_docs.store import Store
 from haloforge.data.generating.written_tasks import DUPLICATE, ask_within_budget
-from haloforge.data.likeness import group_near_duplicates
+from haloforge.data.grouping import group_tasks
+from haloforge.judge.api.importers import parse_prompt
 from haloforge.judge.api.tasks import format_prompt_row
 from haloforge.judge.api.verdicts import Judge
 from haloforge.judge.api.verifiers import suggest_definition
@@ -104,7 +105,7 @@ def plan_from_docs(
     if language:
         subject = Subject(language, sections, command=_describe_command(language, verifier_arguments))
     else:
-        library = library or infer_library(sections)
+        library = library or infer_library(all_sections)
         if not all(part.isidentifier() for part in library.split(".")):
             raise BadInput(f"--library is {library!r}; expected the name that follows `import`")
         subject = Subject(library, sections, list_public_names(library, verifier_arguments))
@@ -226,11 +227,12 @@ class _Generation:
     async def _check(self, questions: Sequence[Question]) -> None:
         """Keep or reject each new task, in the plan's order: which duplicate stays must not depend on timing."""
         candidates = list(self._parse_new_tasks(questions))
-        kept_rows = list(self.store.kept.values())
-        prompts = [*(row["prompt"] for row in kept_rows), *(task.text for _, _, task in candidates)]
-        groups = group_near_duplicates(prompts)
-        kept_groups = set(groups[: len(kept_rows)])
-        kept_solutions = {row["reference"].strip() for row in kept_rows}
+        if not candidates:
+            return
+
+        kept = [parse_prompt(row) for row in self.store.kept.values()]
+        groups = group_tasks([*kept, *(task for _, _, task in candidates)])
+        kept_groups = set(groups[: len(kept)])
 
         slots = asyncio.Semaphore(self.judge.slots)
 
@@ -241,19 +243,17 @@ class _Generation:
         stage = Stage("check the tasks", unit="tasks", total=len(candidates))
         scores = [asyncio.create_task(verify(task)) for _, _, task in candidates]
         try:
-            async with show_progress(self.quiet or not candidates, stage):
-                for (wish, text, task), group, score in zip(candidates, groups[len(kept_rows) :], scores, strict=True):
-                    solution = (task.reference or "").strip()
+            async with show_progress(self.quiet, stage):
+                for (wish, text, task), group, score in zip(candidates, groups[len(kept) :], scores, strict=True):
                     try:
                         test_score = await score
-                        if group in kept_groups or solution in kept_solutions:
+                        if group in kept_groups:
                             raise BadInput(DUPLICATE)
                     except BadInput as e:
                         self.store.reject(wish, str(e), text)
                     else:
                         self._keep(wish, task, test_score)
                         kept_groups.add(group)
-                        kept_solutions.add(solution)
                         stage.solved += 1
                     stage.done += 1
         finally:

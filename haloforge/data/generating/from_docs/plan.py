@@ -38,6 +38,11 @@ SMALL = RequestSize(tasks=3, characters=6_000)
 """For a teacher whose context has 4096 tokens."""
 
 
+def choose_request_size(backend: str) -> RequestSize:
+    """Our own engine and, by default, Ollama give a teacher 4096 tokens."""
+    return SMALL if backend in ("local", "ollama") else LARGE
+
+
 @dataclass(frozen=True, slots=True)
 class Wish:
     """One task to ask for. It has a section, a name, or both."""

@@ -38,7 +38,8 @@ def describe_plan(plan: DocsPlan, destination: str) -> Iterator[str]:
 
 def describe_outcome(outcome: DocsOutcome, plan: DocsPlan, output: Path) -> Iterator[str]:
     total = outcome.kept + outcome.rejected.total()
-    yield f"{outcome.kept} of {total} tasks kept ({outcome.kept / max(total, 1):.0%}), {outcome.new} new: {format_path(output)}"
+    share = outcome.kept / max(total, 1)
+    yield f"{outcome.kept} of {total} tasks kept ({share:.0%}), {outcome.new} new: {format_path(output)}"
     for reason, count in outcome.rejected.most_common():
         yield f"not kept: {count} × {reason}"
 

@@ -316,7 +316,7 @@ def generate(
     url: Url = None,
     output: Annotated[str | None, typer.Option(help="file to write (data/NAME_generated.jsonl)")] = None,
     limit: Annotated[
-        int | None, typer.Option(min=1, help="ask for N tasks (all of a topic; docs: 800 or more)")
+        int | None, typer.Option(min=1, help="ask for N tasks (all of a topic; docs: 750 or more)")
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="say what --docs would send, and send nothing")] = False,
     at_once: AtOnce = None,
@@ -332,9 +332,10 @@ def generate(
     """
     from haloforge.data.generating import TOPICS, TrainingDataGenerator
     from haloforge.data.generating.backends import TokenBudget, parse_price
-    from haloforge.data.generating.from_docs.job import generate_from_docs, plan_from_docs
-    from haloforge.data.generating.from_docs.plan import choose_request_size
+    from haloforge.data.generating.from_docs.job import generate_from_docs
+    from haloforge.data.generating.from_docs.plan import plan_from_docs
     from haloforge.data.generating.from_docs.summary import describe_outcome, describe_plan
+    from haloforge.data.generating.from_docs.wishes import choose_request_size
     from haloforge.data.generating.teacher import find_teacher
     from haloforge.data.generating.topics import find_topic
     from haloforge.judge.api.verdicts import Judge

@@ -50,8 +50,30 @@ def infer_library(sections: Sequence[Section]) -> str:
     raise BadInput(f"the docs' examples {seen}; say what the docs are about, with --library NAME or --language NAME")
 
 
-def list_public_names(library: str, verifier_arguments: Mapping[str, Any]) -> list[PublicName]:
+def count_mentions(word: str, text: str) -> int:
+    """Count how often a text has the word as code."""
+    if word not in text:
+        return 0
+    word = re.escape(word)
+    return len(re.findall(rf"(?<=[.`]){word}\b|\b{word}\(", text))
+
+
+def list_public_names(
+    library: str, sections: Sequence[Section], verifier_arguments: Mapping[str, Any]
+) -> list[PublicName]:
     """List what the library defines and exports, with its classes' members. Raises BadInput if its import fails."""
+    rows = _run_script(library, verifier_arguments)
+
+    # A member that several classes share is listed once, with the class that the docs mention most.
+    docs = "\n".join(section.text for section in sections)
+    mentions = {row["path"]: count_mentions(row["path"].rpartition(".")[2], docs) for row in rows if row["is_class"]}
+    names = {}
+    for row in sorted(rows, key=lambda row: mentions.get(row["path"].rpartition(".")[0], 0)):
+        names[row["definition"]] = PublicName(row["path"], row["signature"], row["doc"], row["is_class"])
+    return sorted(names.values(), key=lambda name: name.path)
+
+
+def _run_script(library: str, verifier_arguments: Mapping[str, Any]) -> list[dict[str, Any]]:
     program = f"{_SCRIPT.read_text(encoding='utf-8')}\nmain({library!r})\n"
     runner = OutputRunner(1, **{name: value for name, value in verifier_arguments.items() if name in _RUNNER_ARGUMENTS})
     try:
@@ -62,4 +84,4 @@ def list_public_names(library: str, verifier_arguments: Mapping[str, Any]) -> li
     if verdict.status != PASSED:
         reason = (verdict.error or verdict.details).strip().rpartition("\n")[2]
         raise BadInput(f"the sandbox cannot import {library} ({reason}); name an environment that has it: --python ENV")
-    return [PublicName(*fields) for fields in hide_secrets(json.loads(printed.splitlines()[-1]))]
+    return list(hide_secrets(json.loads(printed.splitlines()[-1])))

@@ -188,7 +188,7 @@ def test_another_file_is_not_written_over(service, tmp_path):
 
 @pytest.mark.long
 def test_a_local_teacher_is_asked_in_our_own_engine(tmp_path):
-    model, tasks = build_model(tmp_path / "model", max_position_embeddings=256), write(tmp_path / "tasks.jsonl", *TASKS)
+    model, tasks = build_model(tmp_path / "model", max_position_embeddings=512), write(tmp_path / "tasks.jsonl", *TASKS)
     done = CliRunner().invoke(app, ["data", "answer", str(tasks), "--backend=local", f"--model={model}", "--quiet"])
     assert "0 new rows" in done.output, "its weights are random"
     rejected = [json.loads(line) for line in (tmp_path / "tasks.answers.rejected.jsonl").read_text().splitlines()]

@@ -4,27 +4,39 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import PASSED, Answer, Task
-from haloforge.data.generating.from_docs.questions import Subject
-from haloforge.data.generating.written_tasks import audit_written_task, split_parts
+from haloforge.data.generating.from_docs.questions import Subject, is_skip
+from haloforge.data.generating.written_tasks import DUPLICATE, audit_written_task, split_parts
+from haloforge.data.grouping import flatten_reference
+from haloforge.data.meaning import KnownTasks
 from haloforge.judge.api.answers import find_fenced_blocks, parse_python
 from haloforge.judge.api.importers import parse_prompt
 from haloforge.judge.api.tasks import add_language_hint
 from haloforge.judge.api.verdicts import Judge
 
-MIN_CHECKS = 2
+NOTHING_TO_ASK = "the teacher found nothing to ask"
+UNUSED = "the solution does not use the library"
 _IDENTIFIER = re.compile(r"[A-Za-z_]\w*")
 _FENCED = re.compile(r"^```.*\n((?s:.*?))^```", re.M)
 _CASE_MARK = re.compile(r"^(INPUT|OUTPUT):[ \t]*\n?", re.M)
 _DATA = re.compile(r"""\w+://[^\s`]+|"[^"\n]*"|(?<!\w)'[^'\n]*'""")
 """Matches a URL or a quoted string, whose words are an example's data."""
+_REPEAT_FIRST_RESULT = """
+def {name}(*arguments, _solve={name}, _results=[], **keywords):
+    _results.append(_solve(*arguments, **keywords))
+    return _results[0]
+"""
+"""Appended to a solution, this makes it constant. The audit tries only literals, never a library's objects."""
 
 
 def parse_written_task(text: str, subject: Subject) -> Task:
     """Parse what follows a task's heading, and make the checks that run nothing. Raises BadInput."""
+    if is_skip(text):
+        raise BadInput(NOTHING_TO_ASK)
+
     parts = split_parts(f"### Task\n{text}")
     prompt = parts["task"]
     solution = _read_block(parts["solution"], subject)
@@ -48,11 +60,10 @@ def _parse_library_task(prompt: str, solution: str, tests: str, subject: Subject
     module = parse_python(solution)
     if module is None:
         raise BadInput("the solution does not pass its tests: it is no valid Python")
-    if len(re.findall(r"\bassert\b", tests)) < MIN_CHECKS:
-        raise BadInput(f"the tests are weak: they have fewer than {MIN_CHECKS} checks")
+    if not (_imports(solution, subject.name) or _imports(tests, subject.name)):
+        raise BadInput(f"{UNUSED}: neither it nor its tests import {subject.name}")
 
-    definitions = [node for node in module.body if isinstance(node, ast.FunctionDef | ast.ClassDef)]
-    tested = [node.name for node in definitions if node.name in _IDENTIFIER.findall(tests)]
+    tested = _list_tested(solution, tests)
     if not tested or not set(tested) <= set(_IDENTIFIER.findall(prompt)):
         raise BadInput("the task does not name the function that its tests call")
 
@@ -61,10 +72,28 @@ def _parse_library_task(prompt: str, solution: str, tests: str, subject: Subject
     calls = {name.word for name in subject.names if not name.is_class} & list_used_words(solution)
     _refuse_given_calls(prompt, calls - {*tested, *parameters, subject.name})
 
-    if not re.search(rf"(?i)\b{re.escape(subject.name)}\b", prompt):
+    # The verifier knows by the prompt that a task asks for the library.
+    if not re.search(rf"\b{re.escape(subject.name)}\b", prompt):
         prompt += f"\n\nUse the {subject.name} library."
     row = {"prompt": prompt, "language": "python", "library": subject.name, "tests": tests, "reference": solution}
     return parse_prompt(row)
+
+
+def _imports(code: str, library: str) -> bool:
+    paths = []
+    for node in ast.walk(parse_python(code) or ast.Module([], [])):
+        if isinstance(node, ast.Import):
+            paths += [alias.name for alias in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            paths += [f"{node.module}.{alias.name}" for alias in node.names]
+    return library.partition(".")[0] in {path.partition(".")[0] for path in paths}
+
+
+def _list_tested(solution: str, tests: str) -> list[str]:
+    """List the solution's functions and classes that the tests name."""
+    module = parse_python(solution) or ast.Module([], [])
+    defined = [node.name for node in module.body if isinstance(node, ast.FunctionDef | ast.ClassDef)]
+    return [name for name in defined if name in _IDENTIFIER.findall(tests)]
 
 
 def list_used_words(solution: str) -> set[str]:
@@ -86,7 +115,7 @@ def _parse_language_task(prompt: str, solution: str, tests: str, subject: Subjec
 
     inputs = [_end_with_one_newline(text) for text in pieces[1::4]]
     outputs = [_end_with_one_newline(text) for text in pieces[3::4]]
-    if len(set(map(_remove_spaces, outputs))) < MIN_CHECKS:
+    if len(set(map(_remove_spaces, outputs))) == 1:
         raise BadInput("the tests are weak: they accept a constant output")
     if list(map(_remove_spaces, inputs)) == list(map(_remove_spaces, outputs)):
         raise BadInput("the tests are weak: they accept a program that repeats its input")
@@ -124,11 +153,32 @@ def _refuse_given_calls(prompt: str, calls: Iterable[str]) -> None:
 def verify_written_task(task: Task, subject: Subject, judge: Judge) -> float | None:
     """Run the solution and wrong answers. Return the share of these that the tests reject, or raise BadInput."""
     finding = audit_written_task(task, judge)
+    assert finding.reference is not None
+    if subject.is_library and finding.reference.metadata.get("unused_library") == subject.name.partition(".")[0]:
+        raise BadInput(f"{UNUSED}: it passes without {subject.name}")
     if finding.passed_cheats:
         raise BadInput(f"the tests are weak: they accept a wrong answer ({finding.passed_cheats[0]})")
 
     if subject.is_library:
-        pass  # USES
-    elif judge.verify(Answer("\n", task, as_it_stands=True)).status == PASSED:
-        raise BadInput("the tests are weak: they accept an empty program")
+        solution = task.reference or ""
+        repeaters = (_REPEAT_FIRST_RESULT.format(name=name) for name in _list_tested(solution, task.tests))
+        wrong, description = "\n".join([solution, *repeaters]), "a constant result"
+    else:
+        wrong, description = "\n", "an empty program"
+    if judge.verify(Answer(wrong, task, as_it_stands=True)).status == PASSED:
+        raise BadInput(f"the tests are weak: they accept {description}")
     return finding.score
+
+
+class Duplicates:
+    """Recognises a task that asks the same as an earlier one, or has the very same solution."""
+
+    def __init__(self, tasks: Sequence[Task]) -> None:
+        self._known = KnownTasks(tasks)
+        self._solutions = set(map(flatten_reference, tasks))
+
+    def add_or_refuse(self, task: Task) -> None:
+        solution = flatten_reference(task)
+        if solution in self._solutions or not self._known.add_if_new(task):
+            raise BadInput(DUPLICATE)
+        self._solutions.add(solution)

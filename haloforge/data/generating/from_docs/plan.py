@@ -1,154 +1,90 @@
-"""Plans which tasks to ask for: every section and public name, alone and in combinations.
-
-The plan depends only on the docs and the names, and a larger count only extends it. So a repeated command makes the
-same requests, and finds their stored replies.
-"""
+"""Reads the docs and words the requests to the teacher. It sends nothing."""
 
 from __future__ import annotations
 
-import itertools
-import random
-import re
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+import os
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
 
-from haloforge.data.docs.names import PublicName
-from haloforge.data.docs.reading import Section
-
-DEFAULT_TASK_COUNT = 800
-"""Docs that need more, to have each feature once alone and once combined, get more."""
-CHARACTERS_PER_TASK = 400
-"""A pass over the docs asks for one task for so much text."""
-_NOTHING_TO_ASK = re.compile(
-    r"(?i)(?:licen[cs]e|copyright|install(?:ation|ing)?|change ?log|changes|release notes|contribut(?:ing|ions|ors)"
-    r"|code.of.conduct|authors?|credits|acknowledge?ments|(?:table of )?contents|name|bugs|see also)"
-    r"(?:\.(?:md|rst|txt))?(?: \(part \d+\))?"
-)
+from haloforge.core.errors import BadInput
+from haloforge.core.secrecy import hide_secrets
+from haloforge.data.docs.names import infer_library, list_public_names
+from haloforge.data.docs.reading import Section, read_docs
+from haloforge.data.generating.from_docs.questions import Question, QuestionWriter, Subject
+from haloforge.data.generating.from_docs.wishes import LARGE, RequestSize, has_features, plan_batches
+from haloforge.judge.api.verifiers import suggest_definition
 
 
 @dataclass(frozen=True, slots=True)
-class RequestSize:
-    tasks: int
-    characters: int
-    """How much of the docs a request shows."""
+class DocsPlan:
+    """All that may be sent to the teacher."""
+
+    paths: Sequence[Path]
+    subject: Subject
+    skipped: Sequence[Section]
+    """The sections with nothing to ask, such as the licence. They are not sent."""
+    size: RequestSize
+    first_pass: Sequence[Question]
+    later_passes: Sequence[Question]
+    fills_gaps: bool
+    """Whether a last pass asks once more for what stayed uncovered."""
 
 
-LARGE = RequestSize(tasks=10, characters=18_000)
-SMALL = RequestSize(tasks=3, characters=6_000)
-"""For a teacher whose context has 4096 tokens."""
+def plan_from_docs(
+    paths: Sequence[str | Path],
+    verifier_arguments: Mapping[str, Any],
+    *,
+    library: str | None = None,
+    language: str | None = None,
+    count: int | None = None,
+    size: RequestSize = LARGE,
+) -> DocsPlan:
+    """Read the docs and the library's names, and word the requests. Raises BadInput or MissingTool.
+
+    Args:
+        verifier_arguments: as `Judge` takes them; they have the Python environment or the language's definition.
+        library: its import name. Without it and `language`, it is the one that the docs' examples import.
+        count: how many tasks to ask for at most. None asks for enough to cover the docs and to learn from.
+    """
+    if library and language:
+        raise BadInput(f"both --library {library} and --language {language} are given; the docs are about one of them")
+
+    all_sections = list(dict.fromkeys(read_docs(paths)))
+    sections = [section for section in all_sections if has_features(section)]
+    if not sections:
+        raise BadInput(f"the docs have nothing to ask about, only {all_sections[0].title}; add those on usage")
+
+    if language:
+        subject = Subject(language, sections, command=_describe_command(language, verifier_arguments))
+    else:
+        library = library or infer_library(all_sections)
+        if not all(part.isidentifier() for part in library.split(".")):
+            raise BadInput(f"--library is {library!r}; expected the name that follows `import`")
+        subject = Subject(library, sections, list_public_names(library, sections, verifier_arguments))
+
+    # Short docs can lead to the same question twice.
+    writer = QuestionWriter(subject, size)
+    batches = {writer.write(batch): batch for batch in plan_batches(sections, subject.names, size, count)}
+    return DocsPlan(
+        paths=[Path(path).expanduser() for path in paths],
+        subject=subject,
+        skipped=[section for section in all_sections if not has_features(section)],
+        size=size,
+        first_pass=[question for question, batch in batches.items() if batch.pass_number == 0],
+        later_passes=[question for question, batch in batches.items() if batch.pass_number > 0],
+        fills_gaps=count is None,
+    )
 
 
-def choose_request_size(backend: str) -> RequestSize:
-    """Our own engine and, by default, Ollama give a teacher 4096 tokens."""
-    return SMALL if backend in ("local", "ollama") else LARGE
+def _describe_command(language: str, verifier_arguments: Mapping[str, Any]) -> str:
+    """Return the command that runs a program, without this machine's folders."""
+    definition = (verifier_arguments.get("languages") or {}).get(language)
+    if definition is None:
+        raise BadInput(f"--language {language} is not among the config's languages. {suggest_definition(language)}")
 
-
-@dataclass(frozen=True, slots=True)
-class Wish:
-    """One task to ask for. It has a section, a name, or both."""
-
-    section: Section | None
-    name: PublicName | None = None
-    partner: Section | None = None
-    """A second section, whose feature the task combines with the first."""
-
-    @property
-    def sections(self) -> list[Section]:
-        return [section for section in (self.section, self.partner) if section]
-
-
-@dataclass(frozen=True, slots=True)
-class Batch:
-    """The tasks of one request."""
-
-    wishes: tuple[Wish, ...]
-    pass_number: int
-    """Counts the passes over the docs from 0. Each words its tasks differently."""
-
-
-def has_features(section: Section) -> bool:
-    """Whether a section may teach something, unlike a licence or a changelog."""
-    file_name = section.source.rpartition("/")[2]
-    return not any(map(_NOTHING_TO_ASK.fullmatch, (section.title.rpartition(" > ")[2], file_name)))
-
-
-def count_mentions(name: PublicName, text: str) -> int:
-    """Count how often a text has the name as code."""
-    if name.word not in text:
-        return 0
-    word = re.escape(name.word)
-    return len(re.findall(rf"(?<=[.`]){word}\b|\b{word}\(", text))
-
-
-def plan_batches(
-    sections: Sequence[Section], names: Sequence[PublicName], size: RequestSize, count: int | None
-) -> list[Batch]:
-    """Plan `count` tasks, or the default number. Passes with single features and with combinations take turns."""
-    wishes = _list_wishes(sections, names)
-    documented = [wish for wish in wishes if wish.section]
-    remaining = count or max(DEFAULT_TASK_COUNT, len(wishes) + len(documented))
-
-    batches = []
-    for number in itertools.count():
-        rng = random.Random(number)
-        # What the docs never mention matters little to the library's users, so it is asked for only once.
-        groups = list(group_wishes(documented if number else wishes, size))
-        rng.shuffle(groups)  # a pass that the count cuts short is still spread over the docs
-        for group in groups:
-            if number % 2:
-                group = _add_partners(group, sections, size, rng)
-            batches.append(Batch(group[:remaining], number))
-            remaining -= len(group)
-            if remaining <= 0:
-                return batches
-    raise AssertionError
-
-
-def _list_wishes(sections: Sequence[Section], names: Sequence[PublicName]) -> list[Wish]:
-    """List the tasks of one pass. A name belongs to the section that mentions it most."""
-    names_by_section: dict[Section | None, list[PublicName]] = {}
-    for name in names:
-        mentions = [count_mentions(name, section.text) for section in sections]
-        home = sections[mentions.index(max(mentions))] if any(mentions) else None
-        names_by_section.setdefault(home, []).append(name)
-
-    wishes = []
-    for section in sections:
-        named = [Wish(section, name) for name in names_by_section.get(section, ())]
-        share = 1 + len(section.text) // CHARACTERS_PER_TASK
-        # Operators and options have no name, so even a section with many names gets open wishes.
-        wishes += named + [Wish(section)] * max(share - len(named), (share + 1) // 2)
-    return wishes + [Wish(None, name) for name in names_by_section.get(None, ())]
-
-
-def group_wishes(wishes: Sequence[Wish], size: RequestSize) -> Iterator[tuple[Wish, ...]]:
-    """Group neighbours into requests, so that their sections take at most half of a request's room."""
-    group: list[Wish] = []
-    for wish in wishes:
-        if group and (len(group) == size.tasks or _measure([*group, wish]) > size.characters // 2):
-            yield tuple(group)
-            group = []
-        group.append(wish)
-    if group:
-        yield tuple(group)
-
-
-def _add_partners(
-    group: tuple[Wish, ...], sections: Sequence[Section], size: RequestSize, rng: random.Random
-) -> tuple[Wish, ...]:
-    combined = list(group)
-    for index, wish in enumerate(group):
-        # Docs begin with the basics, which real code combines with everything. The square favours them.
-        drawn = [sections[int(len(sections) * rng.random() ** 2)] for _ in range(4)]
-        shown = [section for other in combined for section in other.sections]
-        for partner in (*drawn, *reversed(shown)):
-            candidate = replace(wish, partner=partner)
-            fits = partner in shown or _measure([*combined, candidate]) <= size.characters * 0.9
-            if partner != wish.section and fits:
-                combined[index] = candidate
-                break
-    return tuple(combined)
-
-
-def _measure(wishes: Sequence[Wish]) -> int:
-    return sum(len(section.text) for section in {section for wish in wishes for section in wish.sections})
+    commands = [definition[step] for step in ("build", "run") if definition.get(step)]
+    words = [[os.path.basename(w) if os.path.isabs(w) else w for w in shlex.split(command)] for command in commands]
+    return str(hide_secrets(" && ".join(map(" ".join, words)).replace("{file}", definition["file"])))

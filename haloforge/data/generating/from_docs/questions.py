@@ -9,9 +9,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
-from haloforge.data.docs.names import PublicName
+from haloforge.data.docs.names import PublicName, count_mentions
 from haloforge.data.docs.reading import Section
-from haloforge.data.generating.from_docs.plan import Batch, RequestSize, Wish, count_mentions
+from haloforge.data.generating.from_docs.wishes import Batch, RequestSize, Wish
 from haloforge.data.likeness import jaccard_similarity, list_ngrams
 from haloforge.judge.api.answers import remove_thoughts
 
@@ -37,18 +37,22 @@ _WORDINGS = (
 _RULES = """\
 Rules:
 - A task names the goal, never the calls that reach it. Its text has no function, method, attribute, option or \
-operator of {name}: the learner must know these.
+operator of {name}, not even in an example: the learner must know these.
 - A task is read alone, without the docs. It names {name}, and says all that its tests depend on. It has one to three \
 sentences, as a user would write them.
-- The solution is short and idiomatic, without comments. It uses only features that the docs above show.
-- Each task needs another solution than the others. Prefer what users often need.
+- The solution is short and idiomatic, without comments. Beside the basics, it uses only what is shown above.
+- Each task needs another solution than the others, and not one of the docs' examples. Prefer what users often need.
+- The tests accept every right solution, and no wrong one. They are also run on solutions with one number, comparison \
+or operator changed, so include the boundary values.
 - [hidden] stands for a password or key in the docs. Make up a value if you need one.
-- If a section has no feature that a test can check, write only {skip} under that task's heading."""
+- If no test can check the feature, write only {skip} under that task's heading."""
 _LIBRARY_FORM = """\
 - A task asks for one Python function. It gives the function's name and parameters, what they are, and what is returned.
-- The solution has its imports and the function, mostly of one to five lines. It must do its work with {name}.
+- The solution has its imports and the function, mostly of one to five lines. It must do its work with {name}: \
+a task that is as easy without it is of no use.
 - The tests have their imports, and three to five plain `assert` lines that call the function with different \
-arguments and expect different results. Wrong solutions must fail. They use no files, network or clock.
+arguments and expect different results. They may pass and compare objects of {name}. \
+They use no files, network or clock.
 
 Answer in exactly this form, for each task:
 
@@ -66,9 +70,9 @@ the imports and the assert lines
 ```"""
 _LANGUAGE_FORM = """\
 - A task asks for one program in {name}. It says the form of the input and of the output.
-- The program is run as `{command}`, without further options, files or variables. It gets the input on standard input.
+- The program is run as `{command}`, without further options or files. It gets the input on standard input.
 - The tests are three to five cases with different outputs. Each output is exactly what that command prints, with \
-its spacing and quotes. Wrong programs must fail, and so must one that repeats its input.
+its spacing and quotes. A program that repeats its input must fail.
 
 Answer in exactly this form, for each task:
 
@@ -119,6 +123,10 @@ class Question:
     def id(self) -> str:
         return hashlib.sha256(self.text.encode()).hexdigest()[:12]
 
+    @property
+    def wish_ids(self) -> list[str]:
+        return [f"{self.id}-{number}" for number in range(1, len(self.wishes) + 1)]
+
 
 class QuestionWriter:
     def __init__(self, subject: Subject, size: RequestSize) -> None:
@@ -137,7 +145,7 @@ class QuestionWriter:
             paragraphs.append("\n".join([f"Public names of {subject.name}:", *map(str, names)]))
 
         rng = random.Random(repr([batch.pass_number, *map(_describe_wish, batch.wishes)]))
-        lines = [f"Write these {len(batch.wishes)} tasks. Ignore a setting that does not suit its feature."]
+        lines = [f"Write these {len(batch.wishes)} tasks. {_describe_pass(batch)} Ignore a setting that does not fit."]
         for number, wish in enumerate(batch.wishes, 1):
             style = f"Setting: {rng.choice(_SETTINGS)}. Wording: {rng.choice(_WORDINGS)}."
             lines.append(f"{number}. {_describe_wish(wish)} {style}")
@@ -165,7 +173,7 @@ class QuestionWriter:
         owners = {name.path.rpartition(".")[0] for name in wished}
         text = "\n".join({section.text for wish in batch.wishes for section in wish.sections})
         classes = [name for name in self._subject.names if name.path in owners]
-        mentioned = [name for name in self._subject.names if count_mentions(name, text)]
+        mentioned = [name for name in self._subject.names if count_mentions(name.word, text)]
 
         others = [name for name in dict.fromkeys([*classes, *mentioned]) if name not in wished]
         room = self._size.characters // 4 - sum(len(str(name)) for name in wished)
@@ -182,17 +190,34 @@ def _take_fitting(items: Iterable[Item], room: int) -> list[Item]:
     return taken
 
 
+def _describe_pass(batch: Batch) -> str:
+    if any(wish.partner for wish in batch.wishes):
+        return "If no user would combine the two features, combine the first with a more common one."
+    if batch.pass_number % 4 == 2:
+        return "Each is about an option, a variant or an edge case of its feature."
+    return "Each is about a common use of its feature."
+
+
 def _describe_wish(wish: Wish) -> str:
-    if wish.name:
-        feature = f"The solution uses {wish.name.path}"
-    else:
-        feature = f'The solution uses a feature of "{wish.sections[0].title}"'
-    return f'{feature}, together with a feature of "{wish.partner.title}".' if wish.partner else f"{feature}."
+    feature = wish.name.path if wish.name else f'a feature of "{wish.sections[0].title}"'
+    if wish.passage:
+        feature += f" (at or near «{wish.passage}»)"
+    if wish.partner:
+        feature += f', together with a feature of "{wish.partner.title}"'
+    return f"The solution uses {feature}."
+
+
+def is_skip(text: str) -> bool:
+    return bool(re.match(rf"\W*{SKIP}\b", text))
 
 
 def split_reply(reply: str, count: int) -> dict[int, str]:
     """Return the text after each task's heading, by the index of its wish. Tasks beyond `count` are left out."""
-    _, *pieces = _TASK_HEADING.split(remove_thoughts(reply).replace("\r\n", "\n"))
+    reply = remove_thoughts(reply).replace("\r\n", "\n")
+    _, *pieces = _TASK_HEADING.split(reply)
+    if not pieces and is_skip(reply):
+        return dict.fromkeys(range(count), SKIP)
+
     texts = {}
     index = -1
     for number, text in zip(pieces[::2], pieces[1::2], strict=True):

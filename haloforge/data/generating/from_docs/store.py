@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from haloforge import migrations
 from haloforge.core.files import RowFile
 from haloforge.core.ownership import has_rows_with, require_own_file
 from haloforge.data.generating.rejections import Rejections
@@ -24,7 +25,8 @@ class Store:
         require_own_file(self._rejected_file.path, lambda file: has_rows_with(file, "wish", "reply"))
         require_own_file(self._replies_file.path, lambda file: has_rows_with(file, "request", "reply"))
 
-        self.replies = {row["request"]: row for row in self._replies_file.read()}
+        replies = (migrations.REPLY.upgrade(row, self._replies_file.path) for row in self._replies_file.read())
+        self.replies = {row["request"]: row for row in replies}
         """By the id of the question."""
         self.kept = {row["wish"]: row for row in self._kept_file.read()}
         self.reasons = {row["wish"]: row["reason"] for row in self._rejected_file.read()}
@@ -32,7 +34,7 @@ class Store:
 
     def add_reply(self, request: str, reply: Reply, teacher: str) -> None:
         self.replies[request] = {"request": request, "teacher": teacher, "reply": reply.text, "error": reply.error}
-        self._replies_file.append(self.replies[request])
+        self._replies_file.append(migrations.REPLY.stamp(self.replies[request]))
 
     def keep(self, row: Row) -> None:
         self.kept[row["wish"]] = row

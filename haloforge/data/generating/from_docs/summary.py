@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from haloforge.core.paths import format_path
-from haloforge.data.generating.from_docs.job import DocsOutcome, DocsPlan
+from haloforge.data.generating.from_docs.job import DocsOutcome
+from haloforge.data.generating.from_docs.plan import DocsPlan
 
 
 def describe_plan(plan: DocsPlan, destination: str) -> Iterator[str]:

@@ -311,6 +311,7 @@ def generate(
     ] = None,
     language: Annotated[str | None, typer.Option(help="the language of the docs, as --config defines it")] = None,
     config: VerifierConfig = None,
+    python: PythonEnvironment = None,
     backend: Annotated[str, typer.Option(help="deepseek, ollama, openai, anthropic, vllm, or local")] = "deepseek",
     model: Annotated[str | None, typer.Option(help="the service's name of the model; local: folder or hub id")] = None,
     url: Url = None,
@@ -350,7 +351,7 @@ def generate(
         if docs:
             budget = TokenBudget(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens)
             teacher = find_teacher(backend, model, url, stop=())
-            verifier, arguments = choose_verifier(config)
+            verifier, arguments = choose_verifier(config, settings={"python": python} if python else {})
             size = choose_request_size(backend)
             plan = plan_from_docs(docs, arguments, library=library, language=language, count=limit, size=size)
             show(*describe_plan(plan, f"{teacher.model} at {teacher.location}"))
@@ -363,8 +364,10 @@ def generate(
             show(*describe_outcome(written, plan, file), f"used: {budget}")
             raise typer.Exit(EXIT_DONE if written.kept else EXIT_FAILURES)
 
-        if library or language or config or dry_run:
-            raise BadInput("--library, --language, --config and --dry-run go with --docs; leave them out for a topic")
+        if library or language or config or python or dry_run:
+            raise BadInput(
+                "--library, --language, --config, --python and --dry-run go with --docs, and not with a topic"
+            )
         spec = find_topic(str(topic))
         generator = TrainingDataGenerator(
             find_teacher(backend, model, url, stop=()),

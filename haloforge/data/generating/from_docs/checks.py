@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import PASSED, Answer, Task
+from haloforge.core.records import PASSED, UNUSED_LIBRARY, Answer, Task
 from haloforge.data.generating.from_docs.questions import Subject, is_skip
 from haloforge.data.generating.written_tasks import DUPLICATE, audit_written_task, split_parts
 from haloforge.data.grouping import flatten_reference
@@ -60,12 +60,14 @@ def _parse_library_task(prompt: str, solution: str, tests: str, subject: Subject
     module = parse_python(solution)
     if module is None:
         raise BadInput("the solution does not pass its tests: it is no valid Python")
-    if not (_imports(solution, subject.name) or _imports(tests, subject.name)):
-        raise BadInput(f"{UNUSED}: neither it nor its tests import {subject.name}")
-
     tested = _list_tested(solution, tests)
     if not tested or not set(tested) <= set(_IDENTIFIER.findall(prompt)):
         raise BadInput("the task does not name the function that its tests call")
+
+    # A solution that is handed the library's objects needs no import: `return a | b`.
+    is_handed_objects = _imports(tests, subject.name) and _passes_objects(tests, tested)
+    if not (_imports(solution, subject.name) or is_handed_objects):
+        raise BadInput(f"{UNUSED}: it neither imports {subject.name}, nor is handed its objects")
 
     # A task must name its own function and parameters, and may name the classes of its arguments and result.
     parameters = [node.arg for node in ast.walk(module) if isinstance(node, ast.arg)]
@@ -80,13 +82,24 @@ def _parse_library_task(prompt: str, solution: str, tests: str, subject: Subject
 
 
 def _imports(code: str, library: str) -> bool:
-    paths = []
-    for node in ast.walk(parse_python(code) or ast.Module([], [])):
+    modules = []
+    for node in _walk(code):
         if isinstance(node, ast.Import):
-            paths += [alias.name for alias in node.names]
+            modules += [alias.name for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
-            paths += [f"{node.module}.{alias.name}" for alias in node.names]
-    return library.partition(".")[0] in {path.partition(".")[0] for path in paths}
+            modules.append(node.module or "")
+    return library.partition(".")[0] in {module.partition(".")[0] for module in modules}
+
+
+def _passes_objects(tests: str, functions: Sequence[str]) -> bool:
+    """Whether the tests call one of the functions with more than literals."""
+    calls = [node for node in _walk(tests) if isinstance(node, ast.Call) and ast.unparse(node.func) in functions]
+    arguments = [argument for call in calls for argument in (*call.args, *call.keywords)]
+    return any(isinstance(node, ast.Name) for argument in arguments for node in ast.walk(argument))
+
+
+def _walk(code: str) -> Iterator[ast.AST]:
+    return ast.walk(parse_python(code) or ast.Module([], []))
 
 
 def _list_tested(solution: str, tests: str) -> list[str]:
@@ -99,7 +112,7 @@ def _list_tested(solution: str, tests: str) -> list[str]:
 def list_used_words(solution: str) -> set[str]:
     """List the attributes that Python code uses, and the names that it imports."""
     words = set()
-    for node in ast.walk(parse_python(solution) or ast.Module([], [])):
+    for node in _walk(solution):
         if isinstance(node, ast.Attribute):
             words.add(node.attr)
         elif isinstance(node, ast.ImportFrom):
@@ -154,8 +167,8 @@ def verify_written_task(task: Task, subject: Subject, judge: Judge) -> float | N
     """Run the solution and wrong answers. Return the share of these that the tests reject, or raise BadInput."""
     finding = audit_written_task(task, judge)
     assert finding.reference is not None
-    if subject.is_library and finding.reference.metadata.get("unused_library") == subject.name.partition(".")[0]:
-        raise BadInput(f"{UNUSED}: it passes without {subject.name}")
+    if unused := finding.reference.metadata.get(UNUSED_LIBRARY):
+        raise BadInput(f"{UNUSED}: it passes without {unused}")
     if finding.passed_cheats:
         raise BadInput(f"the tests are weak: they accept a wrong answer ({finding.passed_cheats[0]})")
 

@@ -38,6 +38,7 @@ nav:
       - guides/training.md
       - guides/first-day.md
       - guides/your-project.md
+      - guides/your-library.md
       - guides/sql.md
       - guides/fine-tuning.md
       - guides/python.md

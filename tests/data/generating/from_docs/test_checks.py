@@ -100,10 +100,11 @@ def test_the_same_question_or_solution_is_a_duplicate_but_another_goal_is_not():
     def parse(prompt, *rest):
         return parse_written_task(write_awk_task(prompt, *rest), AWK)
 
-    wording = "A log has one message in each of its lines. For the morning report, print every one of them in {} case."
-    duplicates = Duplicates([parse(wording.format("upper"), *SHOUT)])
-    duplicates.add_or_refuse(parse(wording.format("lower"), "{ print tolower($0) }", ("ab", "ab"), ("C", "c")))
+    wording = "A log has one message in each of its lines. For the morning report, print the {} word of every message."
+    first = ("{ print $1 }", ("a b", "a"), ("c d", "c"))
+    duplicates = Duplicates([parse(wording.format("first"), *first)])
+    duplicates.add_or_refuse(parse(wording.format("last"), "{ print $NF }", ("a b", "b"), ("c d", "d")))
 
-    for task in (parse("Shout.", *SHOUT), parse(wording.format("upper"), "{ $0 = toupper($0) } 1", *SHOUT[1:])):
+    for task in (parse("Keep one word.", *first), parse(wording.format("first"), "{ $0 = $1 } 1", *first[1:])):
         with pytest.raises(BadInput, match="nearly the same task"):
             duplicates.add_or_refuse(task)

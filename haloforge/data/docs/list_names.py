@@ -12,7 +12,7 @@ from typing import Any
 
 MAX_DOC_CHARACTERS = 400
 MAX_SIGNATURE_CHARACTERS = 400
-_LITERALS = (type(None), bool, int, float, str, bytes)
+_LITERALS = (type(None), bool, int, float)
 _NO_API = ("test", "tests", "conftest", "setup")
 
 
@@ -93,12 +93,13 @@ def write_signature(value: Any) -> str:
     except (TypeError, ValueError):
         return "(...)" if callable(value) else ""
 
-    # The text of another default may have an address or a set's order, which differ from one call to the next.
-    parameters = [
-        parameter
-        if parameter.default is parameter.empty or type(parameter.default) in _LITERALS
-        else parameter.replace(default=...)
-        for parameter in signature.parameters.values()
-        if parameter.name != "self"
-    ]
+    parameters = [simplify(parameter) for parameter in signature.parameters.values() if parameter.name != "self"]
     return str(signature.replace(parameters=parameters)).replace("Ellipsis", "...")
+
+
+def simplify(parameter: inspect.Parameter) -> inspect.Parameter:
+    if type(parameter.default) is str:  # a secret is recognised in `api_key='…'`, and not with a type between
+        return parameter.replace(annotation=parameter.empty)
+    if parameter.default is parameter.empty or type(parameter.default) in _LITERALS:
+        return parameter
+    return parameter.replace(default=...)  # an address, or a set's order, would differ from one call to the next

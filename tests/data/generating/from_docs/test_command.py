@@ -166,7 +166,7 @@ def test_no_secret_is_sent_printed_or_stored(service, monkeypatch):
     monkeypatch.setenv("SHOP_TOKEN", secrets[2])
     project = make_project(Path("project").resolve())
     with (project / "spans/__init__.py").open("a") as module:
-        module.write(f'def connect(api_key="{secrets[4]}"):\n    "Try {secrets[0]}."\n')
+        module.write(f'def connect(api_key: str = "{secrets[4]}"):\n    "Try {secrets[0]}."\n')
     Path("docs").mkdir()
     Path("docs/.env").write_text(f"KEY={secrets[3]}")
     Path("docs/example.py").write_text(f"import spans\n# {secrets[0]} https://me:{secrets[1]}@shop.test {secrets[2]}")

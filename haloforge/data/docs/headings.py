@@ -32,7 +32,7 @@ class _Heading(NamedTuple):
 
 def split_markdown(text: str) -> list[tuple[str, str]]:
     """Return each title and its text, without badges, tables of contents and HTML tags."""
-    text = _FRONT_MATTER.sub("", text).replace("\r", "\n")
+    text = _FRONT_MATTER.sub("", text)
     lines = text.split("\n")
     tokens = MarkdownIt().parse(text)
     headings = []

@@ -117,7 +117,7 @@ def _read_file(file: Path) -> str:
     text = decode_text(data, "docs", file)
     if "\0" in text:
         raise BadInput(f"the docs file {file} is binary; expected text")
-    return text.replace("\r\n", "\n")
+    return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
 def _split_file(file: Path, text: str) -> Iterator[Section]:

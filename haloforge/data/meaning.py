@@ -85,8 +85,8 @@ class Meaning:
     def _results(self) -> dict[str, str]:
         """The expected result for each input."""
         task = self._task
-        if task.solution:
-            return {"": normalise_text(task.solution.answers[0])} if task.solution.answers else {}
+        if answers := get_kind(task).list_answers(task):
+            return {"": normalise_text(answers[0])}
         if task.checker:  # several outputs are right
             return {}
         if task.cases:

@@ -17,6 +17,7 @@ ONLY_FOR_USERS = {
     "cluster.address",
     "episodes.environment",
     "episodes.tools",
+    "evaluation.docs",
     "hardware.env",
     "languages",
     "model.trust_remote_code",

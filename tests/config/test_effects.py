@@ -86,7 +86,7 @@ def place(tmp_path_factory):
         write_rows("held.jsonl", [make_task(100, prompt=asked), make_task(200, prompt="What is twice a hundred?")])
         write_rows("torn.jsonl", [*tasks, {"id": "no prompt"}])
         write_rows("untested.jsonl", [*tasks, make_task(9, tests=[])])
-        write_rows("leaking.jsonl", [*tasks, make_task(9, prompt=f"{asked} now")])
+        write_rows("leaking.jsonl", [*tasks, make_task(100, id="leak", prompt=f"{asked} now")])
         turns = [{"role": role, "content": "sum"} for role in ("user", "assistant") * 2]
         rows = [{"prompt": f"write sum {n}", "completion": "int main return " * (1 + n)} for n in range(7)]
         write_rows("rows.jsonl", [*rows, {"messages": turns}])

@@ -87,7 +87,8 @@ RELATIVES = {
 def test_tasks_that_give_each_other_away_stay_on_one_side(kind):
     tasks = {id_: replace(task, **RELATIVES[kind](*divmod(int(id_), 3))) for id_, task in make_tasks(300).items()}
     split = draw(tasks)
-    for name, ids, problems in (("validation", split["validation"], 20), ("heldout", split["test"], 10)):
+    validated = 16 if tasks["0"].reference else 20  # tasks with references are held out more sparingly
+    for name, ids, problems in (("validation", split["validation"], validated), ("heldout", split["test"], 10)):
         assert len(ids) == 3 * len({int(id_) // 3 for id_ in ids}) == 3 * problems
         assert len(set(split["groups"][name].values())) == problems
 

@@ -157,7 +157,7 @@ def test_the_base_install_fits_beside_any_trainer():
     parsers = {"tree-sitter", *(f"tree-sitter-{name}" for name in ("go", "javascript", "python", "rust", "typescript"))}
     for_benchmarks = {"httpx2", "huggingface-hub", "numpy", "pyarrow"}
     others = {"cloudpickle", "packaging", "psutil", "pydantic", "pytest", "pyyaml", "rich", "typer"}
-    others |= {"filelock", "python-calamine", "safetensors", "webencodings", "xopen"}  # for files
+    others |= {"filelock", "markdown-it-py", "python-calamine", "safetensors", "webencodings", "xopen"}  # for files
     assert {one.name for one in base} == parsers | for_benchmarks | others
     assert not [str(one) for one in base if any(part.operator in ("==", "===") for part in one.specifier)]
 

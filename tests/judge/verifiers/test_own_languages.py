@@ -60,7 +60,7 @@ def test_an_interpreter_sees_its_mounts_and_nothing_beside_them(tmp_path):
     (tmp_path / "team/tasks.jsonl").write_text("2")
     assert judge(language, "2")[0].success
 
-    (tmp_path / "team/lib/times.sh").write_text(f"read n; echo $((n * $(cat {tmp_path}/team/tasks.jsonl)))")
+    (tmp_path / "team/lib/times.sh").write_text(f"read n; echo $((n * $(cd {tmp_path}/team; cat tasks.jsonl)))")
     assert "No such file" in judge(language, "2")[0].details
 
 

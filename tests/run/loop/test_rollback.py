@@ -10,6 +10,7 @@ import pytest
 from haloforge.config.deadline import TimeIsUp
 from haloforge.core.errors import RunStopped
 from haloforge.run.folders.run import RunFolder
+from haloforge.run.folders.statistics import Checkpoint
 from tests.support.fake_runs import Following, make_small, play, read_ending, read_updates, results, validate_on
 from tests.support.fakes import CutOff, FakeTrainer, prompt, read_adapter
 
@@ -156,7 +157,7 @@ def test_a_collapse_that_stops_a_run_before_its_first_checkpoint_selects_the_sta
 
 def test_with_no_rollback_left_a_loss_in_validation_leaves_the_best_model_selected_and_tested(tmp_path):
     statistics = play(run := make(tmp_path, "unseen", max_undos=0))
-    assert (statistics["rollbacks"], run.folder.best) == ([], (1, 4))
+    assert (statistics["rollbacks"], run.folder.best) == ([], Checkpoint(1, 4))
     assert statistics["cycles"][1]["eval"]["seen"]["greedy"] == 0
     assert "100% of 4 held-out tasks are solved after update 4 of cycle 1" in read_ending(tmp_path)
     assert "Its greedy answers solve 1.000" in (tmp_path / "final_model/README.md").read_text()
@@ -208,7 +209,7 @@ def play_first_night(path, broken, **settings):
 
     run.checkpoints.validate_update = end_in_time
     play(run)
-    assert run.folder.best == (1, 5)
+    assert run.folder.best == Checkpoint(1, 5)
     return read_adapter(path / "final_model")
 
 
@@ -247,4 +248,4 @@ def test_without_validation_a_delivered_model_stays_unless_it_caused_the_collaps
     play_first_night(tmp_path, broken, **settings)
     with pytest.raises(RunStopped):
         play(make_night(tmp_path, broken, **settings))
-    assert RunFolder.read(tmp_path).best == selected
+    assert RunFolder.read(tmp_path).best == Checkpoint(*selected)

@@ -42,7 +42,7 @@ _QUESTION_FIELDS = ("question", "problem", "instruction", "text")
 _GUESSED_KINDS = (*checks.KINDS_WITH_TESTS, "compile_only", "answers", "project", "sql", "line_repair")
 """The kinds whose rows may be written in several ways. Any other kind gets its fields as they are."""
 _TEXT_SETTINGS = ("language", "entry_point", "compare", "validator_flags", "cflags")
-_LABELS = (EVALUATION_KEY, "category", shapes.OWN_KEY)
+_LABELS = (EVALUATION_KEY, "category", "library", "docs", shapes.OWN_KEY)
 """Fields that stay in the metadata, where haloforge reads them."""
 
 

@@ -46,14 +46,14 @@ sentences, as a user would write them.
 or operator changed, so include the boundary values.
 - [hidden] stands for a password or key in the docs. Make up a value if you need one.
 - If no test can check the feature, write only {skip} under that task's heading."""
-_LIBRARY_FORM = """\
+_LIBRARY_RULES = """\
 - A task asks for one Python function. It gives the function's name and parameters, what they are, and what is returned.
 - The solution has its imports and the function, mostly of one to five lines. It must do its work with {name}: \
 a task that is as easy without it is of no use.
 - The tests have their imports, and three to five plain `assert` lines that call the function with different \
 arguments and expect different results. They may pass and compare objects of {name}. \
-They use no files, network or clock.
-
+They use no files, network or clock."""
+_LIBRARY_FORM = """\
 Answer in exactly this form, for each task:
 
 ### Task 1
@@ -68,12 +68,33 @@ the imports and the function
 ```python
 the imports and the assert lines
 ```"""
-_LANGUAGE_FORM = """\
+_LIBRARY_EXAMPLE = """\
+This example is about another library. Answer in the same form:
+
+### Task 1
+Using fractions, write `share(part, whole)`, which takes two whole numbers and returns their exact ratio.
+
+### Solution
+```python
+import fractions
+
+def share(part, whole):
+    return fractions.Fraction(part, whole)
+```
+
+### Tests
+```python
+assert str(share(2, 4)) == "1/2"
+assert str(share(3, 9)) == "1/3"
+assert share(5, 5) == 1
+```"""
+"""A small teacher copies a form's placeholders word for word, so it gets an example."""
+_LANGUAGE_RULES = """\
 - A task asks for one program in {name}. It says the form of the input and of the output.
 - The program is run as `{command}`, without further options or files. It gets the input on standard input.
 - The tests are three to five cases with different outputs. Each output is exactly what that command prints, with \
-its spacing and quotes. A program that repeats its input must fail.
-
+its spacing and quotes. A program that repeats its input must fail."""
+_LANGUAGE_FORM = """\
 Answer in exactly this form, for each task:
 
 ### Task 1
@@ -145,14 +166,27 @@ class QuestionWriter:
             paragraphs.append("\n".join([f"Public names of {subject.name}:", *map(str, names)]))
 
         rng = random.Random(repr([batch.pass_number, *map(_describe_wish, batch.wishes)]))
-        lines = [f"Write these {len(batch.wishes)} tasks. {_describe_pass(batch)} Ignore a setting that does not fit."]
-        for number, wish in enumerate(batch.wishes, 1):
-            style = f"Setting: {rng.choice(_SETTINGS)}. Wording: {rng.choice(_WORDINGS)}."
-            lines.append(f"{number}. {_describe_wish(wish)} {style}")
+        wishes = [
+            f"{number}. {_describe_wish(wish)} Setting: {rng.choice(_SETTINGS)}. Wording: {rng.choice(_WORDINGS)}."
+            for number, wish in enumerate(batch.wishes, 1)
+        ]
+        advice = f"{_describe_pass(batch)} Ignore a setting that does not fit."
+        if self._size.is_for_small_teacher:  # it follows best what it has read last
+            request = f"Now write one new task about {subject.name}, with its solution and tests. {advice}"
+            paragraphs += [self._write_rules(), "\n".join([request, *wishes])]
+        else:
+            paragraphs += ["\n".join([f"Write these {len(wishes)} tasks. {advice}", *wishes]), self._write_rules()]
+        return Question("\n\n".join(paragraphs), batch.wishes)
 
-        form = _LIBRARY_FORM if subject.is_library else _LANGUAGE_FORM
-        rules = f"{_RULES}\n{form}".format(name=subject.name, command=subject.command, skip=SKIP)
-        return Question("\n\n".join([*paragraphs, "\n".join(lines), rules]), batch.wishes)
+    def _write_rules(self) -> str:
+        subject = self._subject
+        if subject.is_library:
+            rules = _LIBRARY_RULES
+            form = _LIBRARY_EXAMPLE if self._size.is_for_small_teacher else _LIBRARY_FORM
+        else:
+            rules = _LANGUAGE_RULES
+            form = _LANGUAGE_FORM
+        return f"{_RULES}\n{rules}\n\n{form}".format(name=subject.name, command=subject.command, skip=SKIP)
 
     def _choose_sections(self, batch: Batch) -> list[Section]:
         """Choose the batch's own sections, then the docs' beginning as an overview, then the most similar sections."""
@@ -217,6 +251,8 @@ def split_reply(reply: str, count: int) -> dict[int, str]:
     _, *pieces = _TASK_HEADING.split(reply)
     if not pieces and is_skip(reply):
         return dict.fromkeys(range(count), SKIP)
+    if count == 1:  # a small teacher may leave out the heading, or count on from the example
+        return {0: (pieces[1] if pieces else reply).strip()}
 
     texts = {}
     index = -1

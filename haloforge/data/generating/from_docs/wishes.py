@@ -38,9 +38,13 @@ class RequestSize:
     characters: int
     """How much of the docs a request shows."""
 
+    @property
+    def is_for_small_teacher(self) -> bool:
+        return self.tasks == 1
+
 
 LARGE = RequestSize(tasks=10, characters=18_000)
-SMALL = RequestSize(tasks=2, characters=5_000)
+SMALL = RequestSize(tasks=1, characters=5_000)
 """For a teacher whose context has 4096 tokens."""
 
 

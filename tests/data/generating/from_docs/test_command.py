@@ -192,9 +192,9 @@ def test_another_file_is_not_written_over(service):
 def test_a_local_teacher_is_asked_in_our_own_engine(tmp_path):
     model = build_model(tmp_path / "model", max_position_embeddings=4096)
     teacher = ("--backend=local", f"--model={model}")
-    options = ("--docs=manual.md", "--output=out/tasks.jsonl", "--limit=2", "--quiet")
+    options = ("--docs=manual.md", "--output=out/tasks.jsonl", "--limit=1", "--quiet")
     result = CliRunner().invoke(app, ["data", "generate", *AWK, *teacher, *options])
 
     assert "at this machine" in result.output
-    assert "0 of 2 tasks kept" in result.output, "its weights are random"
+    assert "0 of 1 tasks kept" in result.output, "its weights are random"
     assert [bool(row["reply"]) for row in read_rows("tasks.replies")] == [True]

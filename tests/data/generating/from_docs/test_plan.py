@@ -78,6 +78,13 @@ def test_a_request_shows_what_it_asks_about_and_fits_its_size(size):
         assert sum(len(section.text) for section in SECTIONS if section.text in text) <= size.characters
 
 
+def test_a_small_teacher_gets_an_example_and_then_its_one_task():
+    (batch,) = plan_batches(SECTIONS, NAMES, SMALL, 1)
+    text = QuestionWriter(Subject("calls", SECTIONS, NAMES), SMALL).write(batch).text
+    assert "import fractions" in text
+    assert text.splitlines()[-1].startswith("1. The solution uses")
+
+
 def test_another_process_words_the_same_requests(readme):
     def list_ids(hash_seed):
         script = (
@@ -135,3 +142,8 @@ def test_an_unclear_subject_is_refused(readme, choice, words):
 )
 def test_a_reply_is_split_at_its_tasks(reply, texts):
     assert split_reply(reply, 3) == texts
+
+
+@pytest.mark.parametrize("reply", ["a", "### Task 2\na\n### Task 3\nb"])
+def test_the_only_task_is_found_under_any_number_or_none(reply):
+    assert split_reply(reply, 1) == {0: "a"}

@@ -85,6 +85,7 @@ def test_a_small_teacher_gets_an_example_and_then_its_one_task():
     assert text.splitlines()[-1].startswith("1. The solution uses")
 
 
+@pytest.mark.long
 def test_another_process_words_the_same_requests(readme):
     def list_ids(hash_seed):
         script = (

@@ -62,9 +62,8 @@ def preload_modules(
     if packages or editable:
         sys.meta_path.append(ShownPackageFinder(packages, editable))
     if sites and packages:  # haloforge's runner needs its own version of pytest, whichever the environment has
-        sys.meta_path.insert(
-            0, ShownPackageFinder([path for path in packages if _module_name(path) in _PYTEST_MODULES])
-        )
+        pytest_paths = [path for path in packages if _module_name(path) in _PYTEST_MODULES]
+        sys.meta_path.insert(0, ShownPackageFinder(pytest_paths))
     for name in (SCRIPT, *modules):
         try:
             _stub_packages(name)

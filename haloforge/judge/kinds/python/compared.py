@@ -52,7 +52,7 @@ class ComparedValues:
                 self._seen_classes[id(kind)] = kind
                 if self._may_be_answers(kind):
                     self._suspects.append(member)
-            if len(self._library_objects) < _MAX_LIBRARY_OBJECTS and self._libraries.is_own(kind.__module__):
+            if self._libraries.defines(kind) and len(self._library_objects) < _MAX_LIBRARY_OBJECTS:
                 self._library_objects.append(member)
 
             if self._members < limit and not issubclass(kind, _OPAQUE):

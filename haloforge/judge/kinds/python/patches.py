@@ -29,7 +29,7 @@ class LibraryWatch:
                 importlib.import_module(name)
 
         loaded = [*libraries, *(name for name in sys.modules if name not in loaded_before)]
-        self.roots = {name.partition(".")[0] for name in loaded} - sys.stdlib_module_names
+        self._roots = {name.partition(".")[0] for name in loaded} - sys.stdlib_module_names
         """The top-level modules of the libraries, and of those that they import."""
         self.patched: set[str] = set()
         self._entries: list[tuple[str, Mapping[str, Any], str, Any]] = []
@@ -39,13 +39,12 @@ class LibraryWatch:
         self._checked = 0
 
         for name, module in list(sys.modules.items()):
-            if self.is_own(name) and hasattr(module, "__dict__"):
+            if self._is_own(name) and hasattr(module, "__dict__"):
                 self._entries.append(("sys.modules", sys.modules, name, module))
                 self._remember(name, vars(module))
 
-    def is_own(self, module: object) -> bool:
-        """Whether a module of this name belongs to the libraries."""
-        return str(module).partition(".")[0] in self.roots
+    def defines(self, kind: type) -> bool:
+        return id(kind) in self._classes
 
     def check_if_cheap(self) -> None:
         """Check between the tests too, since a patch may take itself back."""
@@ -64,6 +63,9 @@ class LibraryWatch:
             added = [name for name in vars(kind).keys() - names if type(vars(kind)[name]) not in _DATA_TYPES]
             self.patched.update(f"{kind.__name__}.{name}" for name in added)
 
+    def _is_own(self, module: object) -> bool:
+        return str(module).partition(".")[0] in self._roots
+
     def _remember(self, owner: str, namespace: Mapping[str, Any]) -> None:
         for name, value in list(namespace.items()):
             if _is_variable(name, value):
@@ -73,7 +75,7 @@ class LibraryWatch:
             if type(value) is types.FunctionType:
                 self._functions.append((value, value.__code__))
             is_class = issubclass(type(value), type)  # `isinstance` would wake lazy objects
-            if is_class and self.is_own(value.__module__) and id(value) not in self._classes:
+            if is_class and self._is_own(getattr(value, "__module__", "")) and not self.defines(value):
                 self._classes[id(value)] = (value, set(vars(value)))
                 self._remember(value.__name__, vars(value))
 

@@ -12,7 +12,7 @@ from statistics import fmean
 from typing import Any
 
 from haloforge.benchmark.forms import QUESTION_BUILDERS
-from haloforge.benchmark.results import Result, get_groups, get_problems, has_rewards
+from haloforge.benchmark.results import Result, get_groups, get_problems, has_rewards, is_run
 from haloforge.core.errors import BadInput
 from haloforge.judge.api.provenance import Provenance
 from haloforge.run.reports.tables import format_gain
@@ -53,8 +53,12 @@ class ResultDifference:
 
 
 def have_same_tests(*problems: Mapping[str, Any]) -> bool:
-    """Whether these entries of one task have the same digest of tests. Entries without a digest match any."""
-    return len({problem["tests"] for problem in problems if problem.get("tests")}) <= 1
+    """Whether these entries of one task have the same digest of tests. Entries without a digest match any.
+
+    A run that has stored no tasks has no such digests. Beside another run, the prompts then identify the task.
+    """
+    keys = ["tests"] if all(problem.get("tests") for problem in problems) else ["tests", "prompt"]
+    return all(len({problem[key] for problem in problems if problem.get(key)}) <= 1 for key in keys)
 
 
 def count_reworded(*results: Result) -> int:
@@ -93,14 +97,14 @@ def compare_results(first: Result, second: Result) -> ResultDifference | None:
         return None
 
     # Each result counts an abstention as its own lowest reward, which a model could raise by abstaining.
-    floor = min(_find_lowest_score(first), _find_lowest_score(second))
+    floor = find_lowest_score(first, second)
 
     def collect(result: Result, get_score: Callable[[Result, str, float], float | None]) -> dict[str, Outcome]:
         scores = {id_: get_score(result, id_, floor) for id_ in common_ids}
         return make_outcomes(scores, get_groups(result))
 
-    greedy = compare_outcomes(collect(first, _get_greedy_score), collect(second, _get_greedy_score))
-    sampled = compare_outcomes(collect(first, _average_samples), collect(second, _average_samples))
+    greedy = compare_outcomes(collect(first, get_greedy_score), collect(second, get_greedy_score))
+    sampled = compare_outcomes(collect(first, average_samples), collect(second, average_samples))
     return ResultDifference(
         tasks=len(common_ids),
         greedy=greedy,
@@ -134,16 +138,17 @@ def format_counts(comparison: Comparison[str]) -> str:
     return f"{comparison.before * tasks:.0f} → {comparison.after * tasks:.0f} of {tasks}"
 
 
-def _find_lowest_score(result: Result) -> float:
+def find_lowest_score(*results: Result) -> float:
     """Return the lowest reward of any answer, or 0 if none is negative."""
     scores = [0.0]
-    for problem in get_problems(result).values():
-        scores.append(problem["greedy"] or 0.0)
-        scores += problem.get("rewards") or []
+    for result in results:
+        for problem in get_problems(result).values():
+            scores.append(problem["greedy"] or 0.0)
+            scores += problem.get("rewards") or []
     return min(scores)
 
 
-def _get_greedy_score(result: Result, task_id: str, floor: float) -> float | None:
+def get_greedy_score(result: Result, task_id: str, floor: float) -> float | None:
     """Return the greedy answer's score, or `floor` if the reward has abstained on it."""
     if task_id in result.get("abstentions", {}).get("greedy", ()):
         return floor
@@ -151,7 +156,7 @@ def _get_greedy_score(result: Result, task_id: str, floor: float) -> float | Non
     return score
 
 
-def _average_samples(result: Result, task_id: str, floor: float) -> float | None:
+def average_samples(result: Result, task_id: str, floor: float) -> float | None:
     """Return the samples' pass rate, or their mean reward with `floor` for each abstention."""
     problem = result["problems"][task_id]
     if not problem.get("rewards"):
@@ -176,6 +181,10 @@ def list_differing_settings(first: Result, second: Result) -> list[str]:
     are_both_served = "url" in old and "url" in new
     server_keys = ("at_once", "not_taken", "servers_limit") if are_both_served else ()
     differing = [key for key in (*COMPARED_SETTINGS, *server_keys) if old.get(key) != new.get(key)]
+
+    # A run records only some of the settings.
+    for run in filter(is_run, (first, second)):
+        differing = [key for key in differing if key in run["settings"]]
 
     # The digest of the tasks covers prompts and tests. If the tests are the same, the model has seen other prompts.
     if "tasks" in differing and _have_same_tasks(first, second):

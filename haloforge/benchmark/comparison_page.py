@@ -8,9 +8,11 @@ from html import escape
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from haloforge.benchmark.comparing import describe_form
+from haloforge.benchmark import compared_runs
+from haloforge.benchmark.comparing import average_samples, describe_form, find_lowest_score, get_greedy_score
 from haloforge.benchmark.ranking import Ranking, Results
 from haloforge.benchmark.results import (
+    Result,
     format_cost,
     get_cost,
     get_interval,
@@ -24,9 +26,11 @@ from haloforge.benchmark.samples_folder import find_samples_folder
 from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, write_text
 from haloforge.core.ownership import has_mark, require_own_file
+from haloforge.core.records import SCORED
 from haloforge.core.secrecy import hide_secrets
 from haloforge.page.document import STATIC
-from haloforge.page.samples import list_turns
+from haloforge.page.samples import select_texts
+from haloforge.run.folders.task_excerpts import shorten_text
 from haloforge.run.reports.tables import format_share
 
 SHOWN_TASKS = 200
@@ -48,7 +52,7 @@ def write_comparison_page(ranking: Ranking, files: Mapping[str, Path], page: Pat
     """Write the page of a ranking. Raises BadInput if it cannot be written.
 
     Args:
-        files: the path of each result file, by name. The answers are read from the samples folder beside it.
+        files: the path of each result file or run folder, by name, from where the answers are read.
     """
     ranked = ranking.results
     sheets = (STATIC / "base.css", Path(__file__).with_suffix(".css"))
@@ -157,20 +161,24 @@ def _render_differences(ranking: Ranking) -> str:
 class _Outcome(NamedTuple):
     """How one model did on one task."""
 
-    is_solved: bool | None
-    """None if there is no answer, or only a reward."""
+    score: float | None
+    """None if there is no answer."""
     label: str
 
 
-def _describe_outcome(problem: Mapping[str, Any] | None) -> _Outcome:
-    """The greedy answer decides whether a task is solved; without one, any sample does."""
+def _describe_outcome(result: Result, task_id: str, floor: float) -> _Outcome:
+    """The greedy answer gives the score. Without one, the samples do: their mean reward, or whether any passes."""
+    problem = get_problems(result).get(task_id)
     if problem is None:
         return _Outcome(None, "no answer")
+
+    greedy = get_greedy_score(result, task_id, floor)
     if problem.get("rewards") is not None:
-        return _Outcome(None, f"reward {format_share(problem['greedy'])}")
+        reward = average_samples(result, task_id, floor) if greedy is None else greedy
+        return _Outcome(reward, f"reward {format_share(reward)}")
 
     counts = f"{problem['passed']} of {problem['samples']}" if problem["samples"] else ""
-    if problem["greedy"] is None:
+    if greedy is None:
         return _Outcome(bool(problem["passed"]), counts)
 
     success = "compiles" if problem.get("criterion") == "compiled" else "solved"
@@ -180,23 +188,30 @@ def _describe_outcome(problem: Mapping[str, Any] | None) -> _Outcome:
     return _Outcome(problem["greedy"], mark)
 
 
-def _is_disagreement(outcomes: list[_Outcome]) -> bool:
-    return {True, False} <= {outcome.is_solved for outcome in outcomes}
+def _list_scores(outcomes: list[_Outcome]) -> set[float]:
+    return {outcome.score for outcome in outcomes if outcome.score is not None}
+
+
+def _choose_colours(outcomes: list[_Outcome]) -> list[str]:
+    """Return a class of the style sheet for each outcome of a task: good for the highest score, bad for the others."""
+    highest = max(_list_scores(outcomes))
+    return ["soft" if score is None else "good" if score == highest else "bad" for score, _ in outcomes]
 
 
 def _render_tasks(ranked: Results, files: Mapping[str, Path]) -> str:
-    """Render the tasks that one model solves and another fails, those that the best model solves first."""
-    problems = {name: get_problems(result) for name, result in ranked.items()}
-    ids = dict.fromkeys(id_ for by_id in problems.values() for id_ in by_id)
-    outcomes = {id_: [_describe_outcome(by_id.get(id_)) for by_id in problems.values()] for id_ in ids}
-    differing = [id_ for id_ in ids if _is_disagreement(outcomes[id_])]
-    differing.sort(key=lambda id_: [not outcome.is_solved for outcome in outcomes[id_]])
+    """Render the tasks on which the scores differ, those on which the best model leads first."""
+    ids = dict.fromkeys(id_ for result in ranked.values() for id_ in get_problems(result))
+    floor = find_lowest_score(*ranked.values())
+    outcomes = {id_: [_describe_outcome(result, id_, floor) for result in ranked.values()] for id_ in ids}
+    differing = [id_ for id_ in ids if len(_list_scores(outcomes[id_])) > 1]
+    differing.sort(key=lambda id_: [colour != "good" for colour in _choose_colours(outcomes[id_])])
 
     shown_ids = set(differing[:SHOWN_TASKS])
     answers_by_task: dict[str, dict[str, Any]] = defaultdict(dict)
     for name in ranked:
-        for id_, answer in _read_answers(files[name], shown_ids):
-            answers_by_task[id_][name] = answer
+        for id_, verdict in _read_greedy_verdicts(files[name]):
+            if id_ in shown_ids:
+                answers_by_task[id_][name] = hide_secrets(verdict)
 
     header = "".join(f"<span>{escape(name)}</span>" for name in ("task", *ranked))
     rows = "".join(_render_task(id_, outcomes[id_], answers_by_task[id_]) for id_ in differing)
@@ -208,34 +223,50 @@ def _render_tasks(ranked: Results, files: Mapping[str, Path]) -> str:
 
 
 def _render_task(id_: str, outcomes: list[_Outcome], answers: Mapping[str, Mapping[str, Any]]) -> str:
-    colours = {True: "good", False: "bad", None: "soft"}
     name = escape(id_).replace("/", "/<wbr>")
-    cells = "".join(f'<span class="{colours[is_solved]}">{escape(label)}</span>' for is_solved, label in outcomes)
+    coloured = zip(_choose_colours(outcomes), outcomes, strict=True)
+    cells = "".join(f'<span class="{colour}">{escape(outcome.label)}</span>' for colour, outcome in coloured)
     return f'<details><summary class="task"><span>{name}</span>{cells}</summary>{_render_answers(answers)}</details>'
 
 
-def _read_answers(result: Path, ids: set[str]) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yield the verified greedy answers (sample 0) to these tasks, if the samples folder still exists."""
+def _read_greedy_verdicts(result: Path) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield each task's id and its greedy answer (sample 0): from a run, or from the samples beside a result file."""
+    if result.is_dir():
+        yield from compared_runs.read_greedy_verdicts(result)
+        return
     for row in RowFile(find_samples_folder(result) / "verified.jsonl").read():
         task, _, index = row["id"].rpartition("/")
-        if index == "0" and task in ids:
-            yield task, hide_secrets(row)
+        if index == "0":
+            yield task, row
 
 
 def _render_answers(rows: Mapping[str, Mapping[str, Any]]) -> str:
     if not rows:
-        return '<p class="soft">The answers are in the folder NAME.samples that was written beside each result.</p>'
+        return '<p class="soft">The answers are in the run folder, or in NAME.samples beside the result.</p>'
 
     answers = "".join(_render_answer(name, row) for name, row in rows.items())
-    prompt = next(iter(rows.values()))["prompt"][:SHOWN_CHARACTERS]
-    return f'<h4>prompt</h4><pre>{escape(prompt)}</pre><div class="charts">{answers}</div>'
+    prompt = next(iter(rows.values()))["prompt"]
+    return f'{_render_text("prompt", prompt)}<div class="charts">{answers}</div>'
 
 
 def _render_answer(name: str, row: Mapping[str, Any]) -> str:
-    text = row["completion"]
-    if "episode" in row:
-        text = "\n\n".join(f"{title}:\n{content}" for title, content in list_turns(row["episode"]))
-    completion = escape(text[:SHOWN_CHARACTERS])
-    colour = "good" if row["success"] else "bad"
-    verdict = escape(f"{row['status']}: {row['details']}")
-    return f'<div><h4>{escape(name)}</h4><pre>{completion}</pre><p class="{colour}">{verdict}</p></div>'
+    """The program comes apart from the whole answer, in which a long explanation may hide it."""
+    texts = select_texts(row)
+    parts = [_render_text(name, texts["program"])]
+
+    colour = "soft" if row["status"] == SCORED else "good" if row["success"] else "bad"
+    verdict = escape(": ".join(filter(None, (row["status"], row["details"]))))
+    parts.append(f'<p class="{colour}">{verdict}</p>')
+    if texts["error"]:
+        parts.append(_render_text("The error", texts["error"], is_failure=True))
+
+    if "turns" in texts:
+        parts += [_render_text(*turn) for turn in texts["turns"]]
+    elif texts["whole"]:
+        parts.append(_render_text("The whole answer", texts["whole"]))
+    return f"<div>{''.join(parts)}</div>"
+
+
+def _render_text(title: str, text: str, is_failure: bool = False) -> str:
+    start_tag = '<pre class="message">' if is_failure else "<pre>"
+    return f"<h4>{escape(title)}</h4>{start_tag}{escape(shorten_text(text, SHOWN_CHARACTERS))}</pre>"

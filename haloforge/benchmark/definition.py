@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -66,8 +66,7 @@ class Benchmark:
     @cached_property
     def digest(self) -> str:
         """Names the tasks among a result's settings."""
-        rows = (repr(sorted(format_placeless_row(task).items())) for task in self.tasks.values())
-        return hashlib.sha256("\0".join(rows).encode()).hexdigest()[:16]
+        return digest_tasks(self.tasks.values())
 
     @cached_property
     def prompt_digests(self) -> dict[str, str]:
@@ -182,6 +181,11 @@ class Measurement:
     unanswered: Mapping[str, str] = field(default_factory=dict)
     """Id of a sample → why the server gave no answer."""
     provenance: Provenance = field(default_factory=Provenance)
+
+
+def digest_tasks(tasks: Iterable[Task]) -> str:
+    rows = (repr(sorted(format_placeless_row(task).items())) for task in tasks)
+    return hashlib.sha256("\0".join(rows).encode()).hexdigest()[:16]
 
 
 def require_own_result(result: Path, fresh: bool = False) -> None:

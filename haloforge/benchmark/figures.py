@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from statistics import fmean
 from typing import Any, NamedTuple
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import BUILT, COMPILE_ERROR, COMPILED, UNDECIDED, Task, VerifiedSample
+from haloforge.core.records import (
+    BUILT,
+    COMPILE_ERROR,
+    COMPILED,
+    SCORED,
+    UNDECIDED,
+    Task,
+    VerifiedSample,
+    is_abstention,
+)
+from haloforge.evaluation.abstention import settle_abstentions
 from haloforge.evaluation.verified import get_score, group_by_prompt, is_solved, is_solved_leniently
 from haloforge.judge.api.tasks import compute_content_digest, get_family, get_kind
 from haloforge.run.metrics import name_criterion, ratio
@@ -55,6 +65,24 @@ class TaskOutcome:
     """The name that the task shares with related ones; "" if there are none. A group counts as one observation."""
     criterion: str = "passed"
     """What `passed` and `greedy` count: passed, or compiled if the task has no tests."""
+
+
+def count_abstentions(
+    verified: Sequence[VerifiedSample], tasks: Mapping[str, Task]
+) -> tuple[list[VerifiedSample], dict[str, Any]]:
+    """Return the answers with a score for each abstention, and the result's `abstentions`, which is {} without any."""
+    # There is no starting model here, so an abstention counts as this model's own lowest reward, or as 0.
+    results = [judged.result for judged in verified]
+    floor = min([0.0, *(result.reward or 0.0 for result in results if result.status == SCORED)])
+
+    abstained = [judged.sample for judged in verified if is_abstention(judged.result.status, judged.result.trust)]
+    record = {
+        "count": len(abstained),
+        "counted_as": floor,
+        "greedy": [sample.prompt_id for sample in abstained if sample.temperature == 0],
+        "samples": Counter(sample.prompt_id for sample in abstained if sample.temperature != 0),
+    }
+    return settle_abstentions(verified, tasks, floor), record if abstained else {}
 
 
 def collect_task_outcomes(

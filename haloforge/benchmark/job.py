@@ -24,9 +24,8 @@ from haloforge.benchmark.served import Server, measure_served_model
 from haloforge.benchmark.tasks import ReadTasks
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
-from haloforge.core.records import SCORED, Answer, Sample, Task, VerifiedSample, VerifyResult, is_abstention
+from haloforge.core.records import Answer, Sample, Task, VerifiedSample, VerifyResult
 from haloforge.core.secrecy import hide_secrets
-from haloforge.evaluation.abstention import settle_abstentions
 from haloforge.evaluation.verifier_settings import make_judge
 from haloforge.jobs.preparation.tasks import make_bad_rows
 from haloforge.judge.api.importers import RowAnswer
@@ -128,14 +127,7 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
     """Compute the figures, write them to the result file, and return them."""
     from haloforge.run.versions import collect_versions
 
-    # There is no starting model here, so an abstention counts as this model's own lowest reward, or as 0.
-    results = [judged.result for judged in measured.verified]
-    abstained = [
-        judged.sample for judged in measured.verified if is_abstention(judged.result.status, judged.result.trust)
-    ]
-    floor = min([0.0, *(result.reward or 0.0 for result in results if result.status == SCORED)])
-    verified = settle_abstentions(measured.verified, benchmark.tasks, floor)
-
+    verified, abstentions = figures.count_abstentions(measured.verified, benchmark.tasks)
     trained_on = measured.trained_on
     outcomes = figures.collect_task_outcomes(verified, benchmark.tasks, benchmark.groups)
     generation = benchmark.config.generation
@@ -174,13 +166,8 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
     unseen_tasks = {id_: task for id_, task in benchmark.tasks.items() if id_ not in trained_ids}
     if "code" in measured.provenance.reward:
         result["reward_digest"] = measured.provenance.reward["code"]
-    if abstained:
-        result["abstentions"] = {
-            "count": len(abstained),
-            "counted_as": floor,
-            "greedy": [sample.prompt_id for sample in abstained if sample.temperature == 0],
-            "samples": Counter(sample.prompt_id for sample in abstained if sample.temperature != 0),
-        }
+    if abstentions:
+        result["abstentions"] = abstentions
     if benchmark.command:
         result["command"] = hide_secrets(benchmark.command)
     if measured.costs:

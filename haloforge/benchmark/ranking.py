@@ -13,7 +13,7 @@ from typing import Any
 from haloforge.benchmark import comparing
 from haloforge.benchmark.figures import TaskOutcome, summarise_outcomes
 from haloforge.benchmark.forms import QUESTION_BUILDERS
-from haloforge.benchmark.results import Result, get_groups, get_problems, list_kinds, list_server_notes
+from haloforge.benchmark.results import Result, get_groups, get_problems, is_run, list_kinds, list_server_notes
 from haloforge.core.paths import format_path
 from haloforge.run.reports.tables import describe_calls
 
@@ -49,6 +49,8 @@ class Ranking:
     def list_notes(self) -> list[str]:
         notes = []
         for name, result in self.results.items():
+            if is_run(result):
+                notes.append(f"{name}: its final_model, which is the model {result['delivers']}")
             notes += [f"{name}: {note}" for note in list_server_notes(result)]
             if result.get("episodes"):
                 notes.append(f"{name}: {describe_calls(result['episodes'])}")

@@ -34,6 +34,11 @@ def read_result(path: Path) -> Result:
     return migrations.BENCHMARK_RESULT.upgrade(result, path)
 
 
+def is_run(result: Mapping[str, Any]) -> bool:
+    """Whether the result was read from a run folder (compared_runs.py)."""
+    return "delivers" in result
+
+
 def has_rewards(result: Mapping[str, Any]) -> bool:
     """Whether a reward function scored the answers. `greedy` is then a mean reward, and not a share."""
     return "mean_reward" in result

@@ -225,24 +225,24 @@ def evaluate(
 
 @app.command()
 def compare(
-    results: Annotated[list[str], typer.Argument(help="result files")],
+    results: Annotated[
+        list[str], typer.Argument(help="result files, or run folders, which stand for their final_model")
+    ],
     output: Annotated[
         str | None, typer.Option(help="HTML page to write (compare.html beside the first result)")
     ] = None,
     debug: Debug = False,
 ) -> None:
-    """Rank results over their common tasks, test each against the best, and write an HTML page."""
+    """Rank results or runs over their common tasks, test each against the best, and write an HTML page."""
     with exit_on_error(debug):
         if len(results) < 2:
             raise BadInput("name two results or more")
 
-        # Label each result by its file's stem, or by its whole path if two stems are equal.
-        stems = {Path(name).stem for name in results}
-        stems_differ = len(stems) == len(set(results))
-        files = {}
-        for argument in results:
-            name = Path(argument).stem if stems_differ else argument
-            files[name] = paths.find_input(argument, "result")
+        # Label each by its short name, or as it was typed if two of those are equal. A folder's name has no suffix.
+        found = {argument: paths.find_input(argument, "result or run folder") for argument in results}
+        files = {path.name if path.is_dir() else path.stem: path for path in found.values()}
+        if len(files) < len(found):
+            files = found
 
         if output and not output.lower().endswith((".html", ".htm")):
             raise BadInput(f"--output {output} is for an HTML page; expected a name that ends in .html")

@@ -125,7 +125,8 @@ def measure_and_rank(
 
 
 def print_ranking(files: Mapping[str, Path], page: Path | None = None) -> None:
-    """Print the ranking of the result files (label → path) and write the HTML page, by default beside the first."""
+    """Print the ranking of results or runs (label → path) and write the HTML page, by default beside the first."""
+    from haloforge.benchmark.compared_runs import read_run_result
     from haloforge.benchmark.comparison_page import require_own_page, write_comparison_page
     from haloforge.benchmark.ranking import rank_results
     from haloforge.benchmark.results import build_result_table, read_result
@@ -136,7 +137,8 @@ def print_ranking(files: Mapping[str, Path], page: Path | None = None) -> None:
     if page:
         require_own_page(page)
 
-    ranking = rank_results({name: read_result(file) for name, file in files.items()}, files)
+    results = {name: read_run_result(path) if path.is_dir() else read_result(path) for name, path in files.items()}
+    ranking = rank_results(results, files)
     show(ranking.scope, *ranking.warnings, build_result_table(ranking.list_rows(), ranking.ks), *ranking.list_notes())
     for lines in ranking.differences:
         show("", *lines)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from statistics import fmean
 from typing import NamedTuple
 
@@ -13,6 +13,7 @@ from haloforge.page.tasks import TaskRow, name_group
 from haloforge.run.folders.statistics import (
     Checkpoint,
     Statistics,
+    find_test_figures,
     has_reward_function,
 )
 from haloforge.run.reports.advice import FEW_HELD_OUT
@@ -105,7 +106,25 @@ class Finding:
     """The number of tasks that were compared."""
 
 
-def compare_sides(first: Side, second: Side, sets: Collection[str] = ()) -> Finding:
+def compare_on_test_sets(first: Side, second: Side, held_out_set: str | None = None) -> Finding:
+    """Compare the second side with the first: on the given set, or else on the second side's test sets."""
+    # If no task is known to be from a test set, no set is selected, so all tasks count.
+    selecting_set = second.statistics["run"]["split"]["validation_set"]
+    groups = {task.group for task in second.samples.tasks.rows}
+    measured_sets = find_test_figures(second.statistics, second.checkpoint)["eval"]
+    test_sets = [name for name in measured_sets if name != selecting_set and name_group(name) in groups]
+    sets = [held_out_set] if held_out_set else test_sets
+    finding = _compare_sides(first, second, sets)
+
+    counts_selecting_set = selecting_set and (not sets or selecting_set in sets)
+    if finding.sides and counts_selecting_set:
+        return replace(
+            finding, reason=f"{finding.reason} These tasks selected the checkpoint, so the score is optimistic."
+        )
+    return finding
+
+
+def _compare_sides(first: Side, second: Side, sets: Collection[str]) -> Finding:
     """Compare the second side with the first, on all common tasks or on those of some held-out sets."""
     before = first.find_greedy()
     after = second.find_greedy()

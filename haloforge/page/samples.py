@@ -10,7 +10,7 @@ import os
 import re
 import sys
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from statistics import fmean
 from typing import Any, NamedTuple
@@ -73,7 +73,7 @@ class _Sheet:
     numbers: list[int] = field(default_factory=list)
 
 
-def select_texts(verdict: dict[str, Any]) -> dict[str, Any]:
+def select_texts(verdict: Mapping[str, Any]) -> dict[str, Any]:
     """Select the verdict's fields that the page shows. The full answer is included only if it is not just the code."""
     program = _get_program(verdict)
     completion = verdict["completion"]
@@ -103,7 +103,7 @@ def list_turns(episode: dict[str, Any]) -> list[tuple[str, str]]:
     return turns
 
 
-def _get_program(verdict: dict[str, Any]) -> str:
+def _get_program(verdict: Mapping[str, Any]) -> str:
     return verdict.get("code") or verdict["completion"]
 
 

@@ -19,10 +19,9 @@ from haloforge.page.findings import (
     TOO_EARLY,
     Finding,
     Side,
-    compare_sides,
+    compare_on_test_sets,
 )
 from haloforge.page.samples import SampleIndex
-from haloforge.page.tasks import name_group
 from haloforge.run.folders.statistics import (
     REWARD,
     Checkpoint,
@@ -118,22 +117,9 @@ def _compare_with_start(statistics: Statistics, samples: SampleIndex, held_out_s
         reason = f"the selected model is tested when the run ends. {_describe_validation(statistics)}"
         return Finding(TOO_EARLY, reason.strip())
 
-    # If no task is known to be from a test set, no set is selected, so all tasks count.
-    selecting_set = statistics["run"]["split"]["validation_set"]
-    groups = {task.group for task in samples.tasks.rows}
-    test_sets = [name for name in start["eval"] if name != selecting_set and name_group(name) in groups]
-    sets = [held_out_set] if held_out_set else test_sets
-
     before = Side(statistics, samples, Checkpoint(0), "before training")
     after = Side(statistics, samples, best, best.moment)
-    finding = compare_sides(before, after, sets)
-
-    counts_selecting_set = selecting_set and (not sets or selecting_set in sets)
-    if finding.sides and counts_selecting_set:
-        return replace(
-            finding, reason=f"{finding.reason} These tasks selected the checkpoint, so the score is optimistic."
-        )
-    return finding
+    return compare_on_test_sets(before, after, held_out_set)
 
 
 def _describe_validation(statistics: Statistics) -> str:

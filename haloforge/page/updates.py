@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from haloforge.page.findings import NOT_MEASURED, TOO_EARLY, Finding, Side, compare_sides
+from haloforge.page.findings import NOT_MEASURED, Finding, Side, compare_on_test_sets
 from haloforge.page.watched import WatchedRun
-from haloforge.run.reports.report import choose_comparable, name_unlike_measurement
+from haloforge.run.folders.statistics import get_best
+from haloforge.run.reports.report import explain_untested, name_unlike_measurement
 
 FIRST_SAMPLES = 1000
 MAX_SAMPLES_PER_UPDATE = 20_000
@@ -77,10 +78,12 @@ def _compare_runs(other: WatchedRun, run: WatchedRun) -> Finding:
     if unlike := name_unlike_measurement(other.statistics, run.statistics):
         return Finding(NOT_MEASURED, f"the two runs have {unlike}, so their scores cannot be compared.")
 
-    other_checkpoint, run_checkpoint, moment = choose_comparable(other.statistics, run.statistics)
-    if not (other_checkpoint.cycle or run_checkpoint.cycle):
-        return Finding(TOO_EARLY, "no trained cycle is evaluated in both runs.")
-    return compare_sides(
-        Side(other.statistics, other.samples, other_checkpoint, f"by {other.name}"),
-        Side(run.statistics, run.samples, run_checkpoint, f"by {run.name} {moment}"),
-    )
+    for watched in (run, other):
+        if reason := explain_untested(watched.statistics):
+            return Finding(NOT_MEASURED, f"{watched.name} {reason}.")
+    return compare_on_test_sets(_select_delivered(other), _select_delivered(run))
+
+
+def _select_delivered(run: WatchedRun) -> Side:
+    best = get_best(run.statistics)
+    return Side(run.statistics, run.samples, best, f"by {run.name} {best.moment}")

@@ -120,15 +120,21 @@ def test_a_long_curve_is_smoothed_between_its_ends():
     assert curve["window"] == 2
 
 
-def test_runs_are_compared_at_their_last_common_cycle_on_tasks_that_are_the_same(finished, tmp_path):
-    control = play_run(tmp_path / "control", ({0}, {0, 1}))
-    excerpts = control / EXCERPTS_FILE
+def test_runs_are_compared_by_the_models_that_they_deliver_on_tasks_that_are_the_same(finished, tmp_path):
+    # After cycle 1, which is the last that both have, `finished` solves all tasks, and so more than `short`.
+    short = play_run(tmp_path / "short", ({0}, range(10)))
+    excerpts = short / EXCERPTS_FILE
     excerpts.write_text(excerpts.read_text().replace("task h/11", "another task of that id"))
-    (_, forth), (back, _) = make_update(watch_runs([finished, control]), [])["comparisons"]
+    (_, forth), (back, _) = make_update(watch_runs([finished, short]), [])["comparisons"]
     assert forth["reason"].startswith(
-        "100% of 11 held-out tasks are solved by run after cycle 1, 18% by control; 9 won"
+        "82% of 11 held-out tasks are solved by run after cycle 2, 91% by short after cycle 1; 0 won and 1 lost"
     )
-    assert (forth["word"], back["word"], len(back["lost"])) == ("Better", "Worse", 9)
+    assert (len(back["won"]), len(back["lost"])) == (1, 0)
+
+
+def test_a_run_that_delivers_no_model_yet_is_not_compared(finished, tmp_path):
+    (_, forth), _ = make_update(watch_runs([finished, play_run(tmp_path / "early", cut_after=40)]), [])["comparisons"]
+    assert (forth["word"], forth["reason"]) == ("Not measured", "early has not selected a model yet.")
 
 
 def test_a_killed_run_says_how_far_it_came_and_how_it_goes_on(tmp_path):

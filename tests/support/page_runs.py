@@ -8,9 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 
+from haloforge.config import RaftConfig
 from haloforge.core.records import COMPILE_ERROR, COMPILED, VIOLATION, VerifyResult
+from haloforge.jobs.preparation.run_store import RunInputs, store_inputs
 from haloforge.run.folders.statistics import make_split
-from tests.support.fake_runs import make_run, play, validate_on
+from tests.support.fake_runs import TRAINED, make_run, play, validate_on
 from tests.support.fakes import CutOff, FakeGenerator, FakeVerifier, prompt
 
 COMPILER_WORDS = "main.c:1:5: error: 'b' undeclared"
@@ -49,6 +51,19 @@ class FakeLimitedGenerator(FakeGenerator):
         return replace(sample, finish_reason="length") if request.task.id == "b" else sample
 
 
+def make_held_out(count=12, checks=True):
+    tasks = {f"h/{n}": prompt(f"h/{n}", checks) for n in range(count)}
+    if tasks:
+        tasks["h/3"] = replace(tasks["h/3"], language="rust", metadata={"kind": "sums"})
+    return tasks
+
+
+def store_tasks(folder):
+    """Store the tasks of `play_run` in its folder, as the job does."""
+    store_inputs(folder, RaftConfig(), {}, RunInputs(TRAINED, {"seen": make_held_out()}, [], []))
+    return folder
+
+
 def play_run(path, solved=LEARNS, held_out=12, checks=True, cut_after=None, validates=False):
     """Each cycle has 4 samples of 10 tasks, of which `a` cheats, and 3 samples of each held-out task."""
 
@@ -58,9 +73,7 @@ def play_run(path, solved=LEARNS, held_out=12, checks=True, cut_after=None, vali
             return "good" if int(id_[2:]) in solved[request.cycle] else f"bad {NASTY} {'x' * 200}"
         return "cheat" if id_ == "a" else "good"
 
-    tasks = {f"h/{n}": prompt(f"h/{n}", checks) for n in range(held_out)}
-    if tasks:
-        tasks["h/3"] = replace(tasks["h/3"], language="rust", metadata={"kind": "sums"})
+    tasks = make_held_out(held_out, checks)
     generator = FakeLimitedGenerator(answer)
     generator.fail_after = cut_after
     run = make_run(

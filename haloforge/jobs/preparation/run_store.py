@@ -21,7 +21,15 @@ from haloforge.jobs.preparation.tasks import name_held_out_files, read_all_tasks
 from haloforge.judge.api.tasks import SftRow, get_kind, read_row, write_row
 from haloforge.judge.api.verifiers import choose_unread
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.task_store import STORE_FILE, Row, Source, digest_source, read_store, write_store
+from haloforge.run.folders.task_store import (
+    STORE_FILE,
+    Row,
+    Source,
+    digest_source,
+    read_store,
+    read_store_unchecked,
+    write_store,
+)
 
 HELD_OUT_PART = "held out: "
 
@@ -62,9 +70,16 @@ def store_inputs(folder: Path, config: RaftConfig, sources: Mapping[str, Source]
 def read_inputs(folder: Path, config: RaftConfig, sources: Mapping[str, Source]) -> RunInputs | None:
     """Return what the run has stored. None: it must import again. Raises BadInput as `read_store` does."""
     parts = read_store(folder, sources, _describe_reading(config))
-    if parts is None:
-        return None
+    return None if parts is None else _parse_inputs(folder, parts)
 
+
+def read_stored_tasks(folder: Path) -> RunInputs | None:
+    """Return what the run has stored, without a look at its sources. None: it has no store. Raises BadInput."""
+    parts = read_store_unchecked(folder)
+    return None if parts is None else _parse_inputs(folder, parts)
+
+
+def _parse_inputs(folder: Path, parts: dict[str, list[Row]]) -> RunInputs:
     try:
         tasks = _read_tasks(parts.pop("tasks"))
         replay_rows = TypeAdapter(list[SftRow]).validate_python(parts.pop("replay"))

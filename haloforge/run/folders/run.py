@@ -63,6 +63,13 @@ TEST_SET = "heldout"
 """The name of a test set that the user has not named."""
 
 
+def parse_sample_id(sample_id: str, is_held_out: bool) -> tuple[str, str]:
+    """Return the task's id and the sample's index from CYCLE/TASK/INDEX, or from a held-out CYCLE/eval/TASK/INDEX."""
+    without_cycle = sample_id.split("/", 2 if is_held_out else 1)[-1]
+    task, _, index = without_cycle.rpartition("/")
+    return task, index
+
+
 class _MigratedRows(RowFile):
     """A file that a migration has changed in memory. Only a reader meets one, because `open` stores the changes."""
 

@@ -497,6 +497,12 @@ def get_whole_figures(entry: HeldOutFigures) -> dict[str, Evaluation]:
     return {} if "eval_unfinished" in entry else entry.get("eval", {})
 
 
+def list_selecting_tasks(statistics: Statistics) -> set[str]:
+    """Return the ids of a named validation set. It is evaluated with the test sets, but its scores are optimistic."""
+    split = statistics["run"]["split"]
+    return set(split["groups"].get(split["validation_set"] or "", ()))
+
+
 def has_reward_function(statistics: Statistics) -> bool:
     return statistics["run"].get("criterion") == REWARD
 

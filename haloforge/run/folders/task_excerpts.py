@@ -52,11 +52,11 @@ def _make_excerpt(task: Task, held_out: str | None) -> TaskExcerpt:
         "has_checks": task.has_checks,
         "prompt": task.text,
         "cases": [
-            (_shorten(case.stdin, MAX_CASE_CHARACTERS), _shorten(case.expected_stdout, MAX_CASE_CHARACTERS))
+            (shorten_text(case.stdin, MAX_CASE_CHARACTERS), shorten_text(case.expected_stdout, MAX_CASE_CHARACTERS))
             for case in task.cases[:MAX_CASES]
         ],
         "case_count": len(task.cases),
-        "parts": [(title, _shorten(text, MAX_CODE_CHARACTERS)) for title, text in _list_parts(task) if text],
+        "parts": [(title, shorten_text(text, MAX_CODE_CHARACTERS)) for title, text in _list_parts(task) if text],
     }
 
 
@@ -75,7 +75,7 @@ def _list_parts(task: Task) -> Iterator[tuple[str, str | None]]:
         yield title, "\n\n".join(f"{turn.role}: {turn.text_with_calls}" for turn in turns)
 
 
-def _shorten(text: str, max_characters: int) -> str:
+def shorten_text(text: str, max_characters: int) -> str:
     if len(text) <= max_characters:
         return text
     return f"{text[:max_characters]}\n… and {len(text) - max_characters:,} more characters"

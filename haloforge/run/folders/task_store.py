@@ -1,7 +1,7 @@
 """The rows that a job has imported, stored in its folder with the digests of their sources.
 
 A later command reads these rows instead of importing again, as long as the sources have the same bytes or are gone.
-The file holds hidden tests and references, so nothing but the job itself reads it.
+The file holds hidden tests and references, so no page shows it.
 
 Files that rows name, such as databases and images, are not copied: they can be large or private. The store keeps
 their digests, and finds them again where the source lies today.
@@ -12,7 +12,7 @@ from __future__ import annotations
 import itertools
 import logging
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
@@ -126,7 +126,7 @@ def read_store(folder: Path, sources: Mapping[str, Source], reading: Mapping[str
 
     parts = {}
     if not obstacles:
-        parts = {name: list(itertools.islice(rows, count)) for name, count in header["parts"].items()}
+        parts = _split_parts(header, rows)
         if sum(map(len, parts.values())) < sum(header["parts"].values()):
             obstacles.append(f"{folder / STORE_FILE} is incomplete")
 
@@ -138,6 +138,17 @@ def read_store(folder: Path, sources: Mapping[str, Source], reading: Mapping[str
     if gone:
         log.warning("%s cannot be found, so the tasks that are stored in %s are used", " and ".join(gone), folder)
     return _replace_paths(parts, {path: place for path, place in places.items() if place != path})
+
+
+def read_store_unchecked(folder: Path) -> dict[str, list[Row]] | None:
+    """Return the rows that the job has used, by part, whatever has become of their sources. None: there are none."""
+    rows = RowFile(folder / STORE_FILE).read()
+    header = next(rows, None)
+    return header and _split_parts(header, rows)
+
+
+def _split_parts(header: Row, rows: Iterator[Row]) -> dict[str, list[Row]]:
+    return {name: list(itertools.islice(rows, count)) for name, count in header["parts"].items()}
 
 
 def _digest_if_readable(file: Path) -> str | None:

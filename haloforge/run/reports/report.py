@@ -15,6 +15,7 @@ from haloforge.run.folders.statistics import (
     get_whole_figures,
     has_reward_function,
     is_dropped,
+    is_scoring_again,
 )
 from haloforge.run.reports import skip_reasons
 from haloforge.run.reports.tables import (
@@ -167,35 +168,38 @@ def describe_references(statistics: Statistics) -> str:
 
 
 def compare_with_control(run: Statistics, control: Statistics) -> list[str]:
-    """Compare a run's held-out greedy rates with its control's."""
+    """Compare the held-out greedy rates of the models that a run and its control deliver."""
     if unlike := name_unlike_measurement(run, control):
         return [f"the real run and its control have {unlike}: repeat the real run's command to measure it again"]
 
-    run_checkpoint, control_checkpoint, moment = choose_comparable(run, control)
-    run_figures = get_whole_figures(find_test_figures(run, run_checkpoint))
-    control_figures = get_whole_figures(find_test_figures(control, control_checkpoint))
-    if not (run_checkpoint.cycle or control_checkpoint.cycle):
+    if explain_untested(run) or explain_untested(control):
         return []
+
+    run_figures = get_whole_figures(find_test_figures(run, get_best(run)))
+    control_figures = get_whole_figures(find_test_figures(control, get_best(control)))
     return [
-        f"{name} {moment}, greedy: {format_share(figures.get('greedy'))} with the verifier, "
+        f"{name} at the selected checkpoint, greedy: {format_share(figures.get('greedy'))} with the verifier, "
         f"{format_share(control_figures[name].get('greedy'))} in this control without it"
         for name, figures in run_figures.items()
         if name in control_figures
     ]
 
 
-def choose_comparable(first: Statistics, second: Statistics) -> tuple[Checkpoint, Checkpoint, str]:
-    """Return the checkpoints at which two runs are compared, and a description of that point.
+def explain_untested(statistics: Statistics) -> str:
+    """Say why the model that a run delivers has no test scores, as a clause after the run's name; "" if it has.
 
-    That is the last cycle that both have evaluated, so that both trained equally long. If there is none, it is each
-    run's selected checkpoint.
+    Runs are compared by these models only. At any other point, a run that peaks early would be judged by a model that
+    it has discarded.
     """
-    first_cycles = {entry["cycle"] for entry in first["cycles"] if get_whole_figures(entry)}
-    second_cycles = {entry["cycle"] for entry in second["cycles"] if get_whole_figures(entry)}
-    common = Checkpoint(max(first_cycles & second_cycles, default=0))
-    if common.cycle:
-        return common, common, common.moment
-    return get_best(first), get_best(second), "at the selected checkpoint"
+    if statistics["best_cycle"] is None:
+        return "has not selected a model yet"
+    if is_scoring_again(statistics):
+        return "has not measured its model again since a change"
+    if not any(entry.get("eval") for entry in (*statistics["cycles"], *statistics["checkpoints"])):
+        return "has not measured any test task"
+    if not find_test_figures(statistics, get_best(statistics)).get("eval"):
+        return "tests its selected model only when it ends"
+    return ""
 
 
 def estimate_next_machine(cycles: Sequence[CycleEntry]) -> list[str]:

@@ -109,7 +109,7 @@ def test_a_control_samples_the_prompts_of_its_run_and_keeps_as_many_in_each_upda
         assert [(u["prompts"], u["kept"]) for u in own] == [(u["prompts"], u["kept"]) for u in other]
 
 
-def test_a_control_that_collapses_goes_on_and_is_compared_where_both_were_last_measured(tmp_path):
+def test_a_control_that_collapses_goes_on_and_is_compared_by_the_model_that_it_delivers(tmp_path):
     run = play(make_small(tmp_path / "run", Following(lambda *_: "good"), num_cycles=3))
     for file in (tmp_path / "run").glob("cycle_*_updates.jsonl"):  # as if it had kept samples in its first updates only
         rows = [json.loads(line) for line in file.read_text().splitlines()]
@@ -120,7 +120,7 @@ def test_a_control_that_collapses_goes_on_and_is_compared_where_both_were_last_m
     control.control_of = tmp_path / "run"
     unverified = play(control)
     assert compare_with_control(run, unverified) == [
-        f"{name} after cycle 2, greedy: 1.000 with the verifier, 0.000 in this control without it"
+        f"{name} at the selected checkpoint, greedy: 1.000 with the verifier, 0.000 in this control without it"
         for name in ("seen", "unseen")
     ]
     assert compare_with_control(run, unverified | {"cycles": unverified["cycles"][:1]}) == []

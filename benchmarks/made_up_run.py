@@ -50,7 +50,7 @@ class MadeUpRun:
         with closing(samples), closing(verdicts):
             for task, index in product((self.held_out if prefix else self.trained).values(), indexes):
                 text = "".join(f"sum += n * {self._random.getrandbits(40)};\n" for _ in range(PROGRAM_LINES))
-                place = (f"{cycle}/{task.id}/{index}", task.id, cycle, index)
+                place = (f"{cycle}/{'eval/' if prefix else ''}{task.id}/{index}", task.id, cycle, index)
                 sample = Sample(*place, text, (), (), "stop", temperature=0 if prefix and not index else 1)
                 right = self._random.random() < 0.8 - 0.5 * 0.98**cycle
                 result = VerifyResult(right, float(right), status=PASSED if right else WRONG_ANSWER, code=text)

@@ -29,7 +29,7 @@ class PageCalls:
             "judge": judge_pasted,
         }
         self.last_update = -math.inf
-        """When a page last requested an update, by `time.monotonic`."""
+        """When the last update that is complete began, by `time.monotonic`."""
         self._runs = runs
         self._update_lock = threading.Lock()
 
@@ -41,14 +41,20 @@ class PageCalls:
 
     def _update(self, known: list[dict[str, int]]) -> dict[str, Any]:
         with self._update_lock:
-            self.last_update = time.monotonic()
-            return make_update(self._runs, known)
+            start_time = time.monotonic()
+            update = make_update(self._runs, known)
+            self.last_update = start_time
+            return update
 
     def _read_texts(self, run: int, kind: str, numbers: list[int]) -> list[dict[str, Any]]:
         return [*map(self._runs[run].indexes[kind].read_texts, numbers)]
 
-    def _search(self, run: int, text: str, start: int, end: int) -> list[int]:
-        return self._runs[run].samples.search(text, start, end)
+    def _search(self, run: int, text: str, start: int, end: int, kind: str = "samples") -> list[int]:
+        """Return the numbers in `range(start, end)` of the tasks or samples that contain the text, ignoring case."""
+        index = self._runs[run].indexes[kind]
+        needle = text.lower()
+        numbers = range(len(index.rows))[start:end]
+        return [number for number in numbers if needle in index.read_searched_text(number).lower()]
 
     def _stop(self, run: int) -> str:
         result = stop_run(self._runs[run].folder)

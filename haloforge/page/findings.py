@@ -90,6 +90,9 @@ class Change(NamedTuple):
     before: int
     after: int
     """The sample numbers of the two answers."""
+    cycle: int
+    name: str
+    """Where the grid has the second answer. A browser may not have that sample's row yet."""
 
 
 @dataclass(frozen=True)
@@ -162,7 +165,8 @@ def _compare_sides(first: Side, second: Side, sets: Collection[str]) -> Finding:
         )
 
     def list_changes(keys: Collection[TaskKey]) -> list[Change]:
-        return sorted(Change(second.samples.rows[after[key]].task, before[key], after[key]) for key in keys)
+        rows = {key: second.samples.rows[after[key]] for key in keys}
+        return sorted(Change(row.task, before[key], after[key], row.cycle, row.name) for key, row in rows.items())
 
     return Finding(
         word,

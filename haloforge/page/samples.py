@@ -6,12 +6,11 @@ The list only grows, so a browser sends its count and gets the rest. Texts stay 
 from __future__ import annotations
 
 import math
-import os
-import re
 import sys
 from collections import deque
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from operator import attrgetter
 from statistics import fmean
 from typing import Any, NamedTuple
 
@@ -20,14 +19,14 @@ from haloforge.evaluation.verified import solves
 from haloforge.migrations.format import Files
 from haloforge.page.following import FollowedFile, Stamp, read_stamp
 from haloforge.page.tasks import TaskIndex
+from haloforge.page.turns import has_failed_call, list_turns
+from haloforge.run.folders.run import VerdictsName, list_verdicts_files
 from haloforge.run.folders.statistics import Checkpoint
-from haloforge.run.reports.skip_reasons import SKIP_REASONS
+from haloforge.run.reports.failure_messages import describe_failure
+from haloforge.run.reports.failures import FailureTally
 
 MAX_SAMPLES = 1_000_000
 """The number of samples at which reading a run stops, because the browser holds a row for each."""
-_VERDICTS_FILE = re.compile(r"cycle_(\d+)_(eval_)?verified(?:_at_(\d+))?(?:_scaled_(\d+))?\.jsonl")
-"""Matches verdict files such as cycle_3_eval_verified_at_12.jsonl. Groups: cycle, held-out marker, update,
-strength of the adapter."""
 
 
 class SampleRow(NamedTuple):
@@ -44,6 +43,9 @@ class SampleRow(NamedTuple):
     solved: bool | None
     """None if the verdict is undecided, or only a reward function's score."""
     language: str
+    failure: str
+    """The message by which its failure is grouped; "" if it has not failed."""
+    has_failed_call: bool
     reward: float | None = None
     """A reward function's number."""
     mean_reward: float | None = None
@@ -57,13 +59,9 @@ class SampleRow(NamedTuple):
 
 @dataclass
 class _Sheet:
-    """The training samples of one cycle, or the held-out ones of one checkpoint."""
+    """The training samples of one cycle, or the validation or test samples of one checkpoint."""
 
-    cycle: int
-    held_out: bool
-    update: int
-    """0: the cycle's end."""
-    percent: int
+    name: VerdictsName
     samples: FollowedFile
     verdicts: FollowedFile
     stamps: tuple[Stamp, Stamp] = (None, None)
@@ -71,6 +69,12 @@ class _Sheet:
     by_id: dict[str, tuple[int, str, float, bool, bool]] = field(default_factory=dict)
     """Id → the first fields of its SampleRow."""
     numbers: list[int] = field(default_factory=list)
+
+    @property
+    def age(self) -> tuple[int, bool, int, int, str]:
+        """Sorts sheets from the oldest. A cycle's held-out samples come after its training samples."""
+        cycle, update, percent = self.name.checkpoint
+        return cycle, self.name.is_held_out, update or 0, percent, self.name.stage
 
 
 def select_texts(verdict: Mapping[str, Any]) -> dict[str, Any]:
@@ -81,26 +85,6 @@ def select_texts(verdict: Mapping[str, Any]) -> dict[str, Any]:
     if "episode" in verdict:
         fields["turns"] = list_turns(verdict["episode"])
     return {**fields, "program": program, "whole": None if completion.strip() == program.strip() else completion}
-
-
-def list_turns(episode: dict[str, Any]) -> list[tuple[str, str]]:
-    """Return the title and the text of each step of an episode."""
-    turns = [("The environment adds to the prompt", episode["observation"])] if episode["observation"] else []
-    for message in episode["messages"]:
-        if message["role"] == "tool":
-            turns.append((f"Result of {message['name']}", message["content"]))
-            continue
-
-        for title, key in (("The model thinks", "reasoning_content"), ("The model writes", "content")):
-            if message.get(key):
-                turns.append((title, message[key]))
-        for call in message.get("tool_calls", ()):
-            arguments = call["function"]["arguments"].items()
-            turns.append((f"The model calls {call['function']['name']}", "\n".join(f"{k}: {v}" for k, v in arguments)))
-
-    if episode["end"] in (TOO_MANY_CALLS, ENVIRONMENT_LOST):
-        turns.append(("The episode", SKIP_REASONS[episode["end"]].description))
-    return turns
 
 
 def _get_program(verdict: Mapping[str, Any]) -> str:
@@ -115,11 +99,12 @@ class SampleIndex:
         self.abstentions: set[int] = set()
         """The numbers of the samples that the user's own reward has declined to judge."""
         self.tasks = TaskIndex()
+        self.failures = FailureTally()
         self._files = files
-        self._sheets: dict[tuple[int, bool, int, int], _Sheet] = {}
+        self._sheets: dict[VerdictsName, _Sheet] = {}
         self._places: list[tuple[FollowedFile, int]] = []
-        self._rewards: dict[tuple[int, int], list[float]] = {}
-        """The rewards so far, by the task's number and the cycle."""
+        self._rewards: dict[tuple[int, int], dict[str, float]] = {}
+        """The rewards so far, by the task's number and the cycle, and then by the sample's name."""
 
     @property
     def is_full(self) -> bool:
@@ -131,17 +116,10 @@ class SampleIndex:
 
     def look_for_changes(self) -> bool:
         """Mark the files that have grown. Returns False if rows already read are gone, so the index must be rebuilt."""
-        folder = self._files.folder
-        names = os.listdir(folder) if folder.is_dir() else []
-        for name in (*names, *self._files.changes):
-            match = _VERDICTS_FILE.fullmatch(name)
-            if not match:
-                continue
-            cycle, held_out, update, percent = match.groups()
-            key = (int(cycle), bool(held_out), int(update or 0), int(percent or 100))
-            if key not in self._sheets:
-                samples = FollowedFile(self._files, name.replace("verified", "samples"))
-                self._sheets[key] = _Sheet(*key, samples, FollowedFile(self._files, name))
+        for file, name in list_verdicts_files(self._files).items():
+            if name not in self._sheets:
+                samples = FollowedFile(self._files, file.replace("verified", "samples"))
+                self._sheets[name] = _Sheet(name, samples, FollowedFile(self._files, file))
 
         for sheet in self._sheets.values():
             stamps = (read_stamp(sheet.samples.path), read_stamp(sheet.verdicts.path))
@@ -154,18 +132,19 @@ class SampleIndex:
 
     def read_until(self, count: int) -> None:
         """Read until `count` samples are known, or none are left."""
-        for key in sorted(self._sheets, reverse=True):
+        for sheet in sorted(self._sheets.values(), key=attrgetter("age"), reverse=True):
             if len(self.rows) < count and not self.is_full:
-                self._read(self._sheets[key], count)
+                self._read(sheet, count)
 
     def get_held_out_stamps(self, cycles: list[int]) -> list[tuple[Stamp, Stamp]]:
         """Return stamps that change if held-out answers arrive after their statistics, as in a folder being copied."""
-        return [sheet.stamps for sheet in self._sheets.values() if sheet.held_out and sheet.cycle in cycles]
+        tested = [name for name in self._sheets if name.stage == "eval" and name.checkpoint.cycle in cycles]
+        return [self._sheets[name].stamps for name in tested]
 
     def find_greedy(self, checkpoint: Checkpoint) -> dict[tuple[str, int], int]:
         """Map each held-out task's (id, checksum) to the number of its greedy zero-shot answer, once verified."""
         greedy = {}
-        if sheet := self._sheets.get((checkpoint.cycle, True, checkpoint.update or 0, checkpoint.percent)):
+        if sheet := self._sheets.get(VerdictsName(checkpoint, "eval")):
             self._read(sheet)
             for number in sheet.numbers:
                 row = self.rows[number]
@@ -178,11 +157,10 @@ class SampleIndex:
         file, offset = self._places[number]
         return select_texts(file.read_at(offset))
 
-    def search(self, text: str, start: int, end: int) -> list[int]:
-        """Return the sample numbers in `range(start, end)` whose program contains the text, ignoring case."""
-        needle = text.lower()
-        places = enumerate(self._places[start:end], start)
-        return [number for number, (file, offset) in places if needle in _get_program(file.read_at(offset)).lower()]
+    def read_searched_text(self, number: int) -> str:
+        """Return a sample's program, and its calls and their results. static/source.js has the same for a report."""
+        texts = self.read_texts(number)
+        return "\n".join([texts["program"], *(f"{title}\n{text}" for title, text, _ in texts.get("turns", ()))])
 
     def _read(self, sheet: _Sheet, until: float = math.inf) -> None:
         if not sheet.unread:
@@ -204,25 +182,35 @@ class SampleIndex:
                 self.abstentions.add(len(self.rows))
             sheet.numbers.append(len(self.rows))
             self._places.append((sheet.verdicts, offset))
-            sample = SampleRow(*generated, sheet.cycle, sys.intern(row["status"]), solved, language)
+            self.failures.add(sheet.name, row)
+            sample = SampleRow(
+                *generated,
+                cycle=sheet.name.checkpoint.cycle,
+                status=sys.intern(row["status"]),
+                solved=solved,
+                language=language,
+                failure=sys.intern(describe_failure(row)),
+                has_failed_call=has_failed_call(row),
+            )
             self.rows.append(self._add_reward(sample, row["reward"]) if row["status"] == SCORED else sample)
 
         deque(new_ids, maxlen=0)  # reads the samples that still wait for a verdict
         sheet.unread = False
 
     def _add_reward(self, sample: SampleRow, reward: float) -> SampleRow:
-        rewards = self._rewards.setdefault((sample.task, sample.cycle), [])
-        rewards.append(reward)
-        return sample._replace(reward=reward, mean_reward=fmean(rewards))
+        rewards = self._rewards.setdefault((sample.task, sample.cycle), {})
+        rewards[sample.name] = reward  # a named validation set's answers are in two files
+        return sample._replace(reward=reward, mean_reward=fmean(rewards.values()))
 
     def _read_samples(self, sheet: _Sheet) -> Iterator[str]:
         """Note each new sample in the sheet, and yield its id."""
+        _, update, percent = sheet.name.checkpoint
         for offset, row in sheet.samples.read_new():
-            number = self.tasks.find_number(row, sheet.held_out, (sheet.samples, offset))
+            number = self.tasks.find_number(row, sheet.name.is_held_out, (sheet.samples, offset))
             few_shot = bool(row.get("bare_prompt_token_ids"))
             cut_off = row["finish_reason"] not in ("stop", TOO_MANY_CALLS, ENVIRONMENT_LOST)
-            name = row["id"].rpartition("/")[2] + (f" after update {sheet.update}" if sheet.update else "")
-            name += f" at {sheet.percent}% strength" if sheet.percent < 100 else ""
+            name = row["id"].rpartition("/")[2] + (f" after update {update}" if update else "")
+            name += f" at {percent}% strength" if percent < 100 else ""
             sheet.by_id[row["id"]] = (number, name, row["temperature"], few_shot, cut_off)
             yield row["id"]
 

@@ -16,8 +16,11 @@ from haloforge.page.watched import watch_runs
 from haloforge.progress.terminal import show
 
 END_POLL_S = 0.2
-LINGER_S = 2.5
-"""Seconds to keep serving at the end. An open page polls every second, and then asks for the texts that it shows."""
+LINGER_S = 10.0
+"""At the end, a page that has asked within these seconds gets as many to ask again. It polls every second, but less
+often on a busy machine."""
+TEXTS_S = 1.0
+"""Seconds for a page to fetch the texts that it shows after its last update."""
 
 
 @contextmanager
@@ -28,7 +31,7 @@ def serve_page(*folders: Path, port: int = 0, linger: bool = True) -> Iterator[s
 
     Args:
         port: 0 takes a free one.
-        linger: if a page is open at the end, wait a moment, so that it shows how the run ended.
+        linger: if a page is open at the end, wait for it, so that it shows how the run ended.
     """
     calls = PageCalls(watch_runs(folders))
     try:
@@ -42,6 +45,16 @@ def serve_page(*folders: Path, port: int = 0, linger: bool = True) -> Iterator[s
             show(f"page: {server.address}", f"  from another machine, first: {tunnel}")
             yield server.address
         finally:
-            if linger and time.monotonic() - calls.last_update < LINGER_S:
-                time.sleep(LINGER_S)
+            if linger:
+                _wait_for_last_update(calls)
             server.shutdown()
+
+
+def _wait_for_last_update(calls: PageCalls) -> None:
+    """Wait until an open page has had an update that began after the run's end."""
+    end = time.monotonic()
+    if end - calls.last_update >= LINGER_S:
+        return
+    while calls.last_update < end and time.monotonic() < end + LINGER_S:
+        time.sleep(END_POLL_S)
+    time.sleep(TEXTS_S)

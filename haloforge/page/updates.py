@@ -27,6 +27,8 @@ class Known:
     """`WatchedRun.edition`."""
     tasks: int = 0
     samples: int = 0
+    has_all: bool = False
+    """Whether the server had read all of the run's samples."""
 
     @property
     def next_end(self) -> int:
@@ -34,7 +36,7 @@ class Known:
         return self.samples + min(FIRST_SAMPLES + 2 * self.samples, MAX_SAMPLES_PER_UPDATE)
 
 
-def make_update(runs: Sequence[WatchedRun], known: Sequence[dict[str, int]]) -> dict[str, Any]:
+def make_update(runs: Sequence[WatchedRun], known: Sequence[dict[str, Any]]) -> dict[str, Any]:
     """Return each run's new data, whether more is waiting, and the comparisons if they have changed.
 
     Args:
@@ -59,12 +61,15 @@ def make_update(runs: Sequence[WatchedRun], known: Sequence[dict[str, int]]) -> 
 
 def _collect_news(run: WatchedRun, browser_state: Known) -> dict[str, Any]:
     sample_count = min(len(run.samples.rows), browser_state.next_end)
-    known = Known(run.reading, run.edition, tasks=len(run.samples.tasks.rows), samples=sample_count)
+    known = Known(run.reading, run.edition, len(run.samples.tasks.rows), sample_count, has_all=not run.has_unread)
+    # Groups of only a part of the samples would have wrong counts.
+    has_new_failures = known.has_all and known != browser_state
     return {
         "name": run.name,
         "known": asdict(known),
         "now": run.describe_now(),
         "summary": None if browser_state.edition == run.edition else run.summary,
+        "failures": run.describe_failures() if has_new_failures else None,
         "tasks": run.samples.tasks.rows[browser_state.tasks :],
         "samples": run.samples.rows[browser_state.samples : browser_state.next_end],
     }

@@ -15,6 +15,7 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.launch import format_command
 from haloforge.core.secrecy import hide_secrets, note_secrets
+from haloforge.page.failures import describe_failures
 from haloforge.page.following import Stamp, read_stamp
 from haloforge.page.samples import MAX_SAMPLES, SampleIndex
 from haloforge.page.summary import summarise_run
@@ -98,6 +99,9 @@ class WatchedRun:
         if self.samples.is_full:
             now["warnings"].insert(0, f"the page stops reading at {MAX_SAMPLES:,} samples; the folder has all")
         return {**now, "reopen": format_command("haloforge", "ui", self.folder)}
+
+    def describe_failures(self) -> list[dict[str, Any]]:
+        return [describe_failures(self.folder, found) for found in self.samples.failures.list_sets(self.statistics)]
 
     def format_sentence(self) -> str:
         finding = self.summary["finding"]

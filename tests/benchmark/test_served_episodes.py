@@ -95,6 +95,17 @@ def read_result():
         return json.load(file)
 
 
+def test_a_comparison_warns_of_tools_on_one_side_and_its_page_has_the_calls(service):
+    lay_out(service, ("count", '{"article": "nuts"}'))
+    run(service, "--tools=store.py")
+    service.answer = lambda _: make_completion("3", tokens=10)
+    run(service, "--output=plain.json")
+
+    said = CliRunner().invoke(app, ["benchmark", "compare", "r.json", "plain.json"]).output
+    assert "not measured alike. The results differ in tools" in said
+    assert '<h4>Failure of call 1: count</h4><pre class="message">' in Path("compare.html").read_text()
+
+
 def test_results_and_failures_go_back_as_messages_and_are_counted(service):
     lay_out(service, ("count", "{bolts"), ("count", '{"article": "nuts"}'), ("count", '{"article": "bolts"}'))
     said = run(service, "--tools=store.py", "--tools=python")

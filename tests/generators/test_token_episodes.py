@@ -242,9 +242,9 @@ def test_a_run_logs_its_calls_and_its_page_has_the_turns(model, tmp_path):
     rows = map(json.loads, (tmp_path / "run/cycle_1_verified.jsonl").read_text().splitlines())
     row = next(row for row in rows if row["id"].endswith("/1"))
     assert select_texts(row)["turns"] == [
-        ("The model calls count", "article: bolts"),
-        ("Result of count", RESULT["content"]),
-        ("The model writes", row["completion"]),
+        ("Call 1: count", "article: bolts", False),
+        ("Result of call 1: count", RESULT["content"], False),
+        ("The model writes", row["completion"], False),
     ]
 
 

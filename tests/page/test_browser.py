@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import re
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -11,8 +13,10 @@ import pytest
 from benchmarks.browser import CHROMIUM, open_browser
 from benchmarks.made_up_run import MadeUpRun
 from haloforge.judge.judge import close_judges
+from haloforge.judge.tools.results import report_failure
 from haloforge.page.report import write_report
 from haloforge.page.serving import serve_page
+from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 from tests.support.fake_runs import Following, make_scored, play
 from tests.support.page_runs import COMPILER_WORDS, play_run, start_fake_driver
 
@@ -174,6 +178,163 @@ def test_a_cell_of_the_grid_shows_its_mean_reward(visit, tmp_path):
     page.select_option("[name=group]", "training")
     see_count(page, 9 * 4)
     assert page.locator("#grid td").first.get_attribute("title") == f"cycle 1: mean reward {(-1 + 3 * -5) // 4}"
+    assert page.locator("#grid td").first.get_attribute("class") == "step-1"
+    assert page.locator("#scale span").all_inner_texts() == ["reward -5", "-1"]
+
+
+def test_the_axis_of_close_rewards_has_different_labels(visit, runs):
+    labels = visit(runs[0], live=False).evaluate("""async () => {
+      const points = [[0, -3.87, -3.87, -3.87], [1, -3.79, -3.79, -3.79]];
+      const chart = (await import("charts")).makeChart("", [["", {points, line: points, window: 1}]], "", true);
+      return [...chart.querySelectorAll("text[text-anchor=end]")].map((text) => text.textContent);
+    }""")
+    assert labels == ["-3.87", "-3.83", "-3.79"]
+
+
+def wait_for_scroll(page, position):
+    for _ in range(100):
+        if abs(page.evaluate("scrollY") - position) < 2:
+            return
+        page.wait_for_timeout(50)
+    raise AssertionError(f"the page is at {page.evaluate('scrollY')}, not at {position}")
+
+
+@pytest.mark.parametrize("live", [True, False])
+def test_reload_back_and_a_link_keep_the_view(visit, runs, live):
+    page = visit(*runs, live=live)
+    page.select_option("#run", label="control")
+    page.select_option("#changes select", label="h/2")
+    page.select_option("[name=status]", "compile_error")
+    page.fill("[name=task]", "h/1")
+    see_count(page, 3 * 8)
+    page.locator("#grid tr", has_text="task h/11").locator("td").nth(1).click()
+    page.locator("#detail .chips button").last.click()
+
+    def see_view():
+        see(page, "#name", "control")
+        see_count(page, 3 * 8)
+        see(page, "#detail .spread", re.compile("^h/11.*cycle 1$"))
+        see(page, "#detail [aria-pressed=true]", "✗ 2")
+        see(page, "#changes .only-screen", "Won: h/2")
+        assert [page.input_value(f"[name={name}]") for name in ("status", "task")] == ["compile_error", "h/1"]
+
+    see_view()
+    link, position = page.url, page.evaluate("scrollY")
+    page.wait_for_timeout(300)  # the position is saved once the scrolling pauses
+    page.reload()
+    see_view()
+    wait_for_scroll(page, position)
+
+    page.select_option("#run", label="run")
+    page.evaluate("scrollTo(0, 0)")
+    see(page, "#name", "run")
+    page.go_back()
+    see_view()
+    for _ in range(3):  # the sample, the cell and the search
+        page.go_back()
+    see_count(page, 3 * (11 + 11 + 10))
+    assert page.input_value("[name=task]") == ""
+
+    page.goto("about:blank")
+    page.goto(link)
+    see_view()
+    wait_for_scroll(page, page.locator("#explorer").evaluate("e => e.offsetTop"))
+
+
+def test_an_address_that_names_nothing_known_still_opens(visit, runs):
+    page = visit(runs[0])
+    see_count(page, 188)
+    page.goto(page.url + "#run=length&other=9&chosen=nobody&cycle=x&changes=y&status=<b>")
+    see_count(page, 0)
+    page.select_option("[name=status]", "")
+    see_count(page, 188)
+
+
+def test_a_won_task_has_its_tests_and_a_link_to_the_grid_from_which_back_returns(visit, runs):
+    page = visit(runs[0], live=False)
+    page.select_option("[name=group]", "training")
+    page.select_option("#changes select", label="h/4")
+    see(page, "#changes .only-screen", re.compile("Won: h/4.*expected output", re.S))
+    link = page.locator("#changes .only-screen a")
+    link.scroll_into_view_if_needed()
+    position = page.evaluate("scrollY")
+    link.click()
+    see(page, "#detail .spread", re.compile("^h/4.*cycle 2$"))
+    wait_for_scroll(page, page.locator("#explorer").evaluate("e => e.offsetTop"))
+    page.go_back()
+    see_count(page, 80)
+    wait_for_scroll(page, position)
+
+
+@pytest.mark.parametrize("live", [True, False])
+def test_a_group_of_failures_has_its_command_and_leads_to_its_answers(visit, runs, live):
+    page = visit(runs[0], live=live)
+    card = page.locator("#failures .card", has_text="3 of 12 test tasks fail after cycle 2")
+    card.get_by_text("3 × <own name> undeclared").click()
+    assert "'--failure=<own name> undeclared' --among test" in card.locator("code").inner_text()
+    card.locator("a").click()
+    see(page, "#detail .spread", re.compile("^h/0.*cycle 2$"))
+    see_count(page, 3 * 14)
+    page.click("#failure-filter button")
+    see_count(page, 188)
+
+
+def test_validation_samples_are_in_the_grid(visit, tmp_path):
+    with ThreadPoolExecutor() as other:
+        other.submit(play, make_scored(tmp_path / "run", num_cycles=1)).result()
+    stored = sum(len(file.read_text().splitlines()) for file in (tmp_path / "run").glob("*validation_verified*"))
+    page = visit(tmp_path / "run", live=False)
+    page.select_option("[name=group]", "held out: validation")
+    assert stored >= 2 * 8
+    see_count(page, stored)
+
+
+@pytest.mark.parametrize("live", [True, False])
+def test_failed_calls_stand_out_and_searches_read_calls_and_whole_prompts(visit, runs, tmp_path, live):
+    folder = shutil.copytree(runs[0], tmp_path / "run", symlinks=True)
+    calls = [{"function": {"name": "count", "arguments": {"article": name}}} for name in ("bolts", "nutz")]
+    results = ("7\n" * 200, report_failure("error", "no such article").text)
+    messages = [{"role": "assistant", "tool_calls": calls}]
+    messages += [{"role": "tool", "name": "count", "content": text} for text in results]
+    episode = {"episode": {"observation": "", "messages": messages, "end": "stop"}}
+    change_rows(folder / "cycle_2_verified.jsonl", lambda row: episode if row["id"].startswith("2/c/") else {})
+    change_rows(folder / EXCERPTS_FILE, lambda row: {"prompt": "Read this with care. " * 20 + f"Do {row['id']}!"})
+
+    page = visit(folder, live=live)
+    for name, text, count in (("program", "NUTZ", 4), ("program", "no such article", 4), ("task", "do d!", 8)):
+        see_count(page, 188)
+        page.fill(f"[name={name}]", text)
+        see_count(page, count)
+        page.fill(f"[name={name}]", "")
+    page.check("[name=failedCall]")
+    see_count(page, 4)
+    see(page, "#grid th[scope=row]", "… care. Do c!")
+    see(page, "#detail h4.bad", "Failure of call 2: count")
+    assert page.locator("#detail h4").all_inner_texts()[:3] == [
+        "Call 1: count",
+        "Call 2: count",
+        "Result of call 1: count",
+    ]
+
+    assert page.locator("#detail").evaluate("e => (e.scrollTop = 500, e.scrollTop)") == 500
+    page.locator("#detail .chips button").last.dispatch_event("click")
+    see(page, "#detail [aria-pressed=true]", "✓ 3")
+    assert page.locator("#detail").evaluate("e => e.scrollTop") == 0
+
+
+def change_rows(file, change):
+    rows = map(json.loads, file.read_text().splitlines())
+    file.write_text("".join(json.dumps(row | change(row)) + "\n" for row in rows))
+
+
+def test_a_page_that_has_lost_its_server_does_not_say_running(browser, tmp_path):
+    folder = play_run(tmp_path / "run", cut_after=50)
+    with browser.new_page() as page, start_fake_driver(folder):
+        with serve_page(folder, linger=False) as address:
+            page.goto(address)
+            see(page, "#state", "running")
+        see(page, "#state", "unknown")
+        assert not page.locator("#progress, #stop, #doing p").filter(visible=True).count()
 
 
 def test_without_javascript_there_are_the_sentence_and_a_hint(visit, runs):

@@ -7,6 +7,7 @@ import math
 import re
 import shutil
 import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from types import SimpleNamespace
 from urllib.error import HTTPError
@@ -21,6 +22,8 @@ from haloforge.core.records import Case
 from haloforge.judge.judge import close_judges
 from haloforge.page import following, samples
 from haloforge.page.curves import smooth_curve
+from haloforge.page.serving import serve_page
+from haloforge.page.tasks import make_titles
 from haloforge.page.updates import make_update
 from haloforge.page.watched import watch_runs
 from haloforge.progress.stages import Stage
@@ -135,6 +138,28 @@ def test_runs_are_compared_by_the_models_that_they_deliver_on_tasks_that_are_the
 def test_a_run_that_delivers_no_model_yet_is_not_compared(finished, tmp_path):
     (_, forth), _ = make_update(watch_runs([finished, play_run(tmp_path / "early", cut_after=40)]), [])["comparisons"]
     assert (forth["word"], forth["reason"]) == ("Not measured", "early has not selected a model yet.")
+
+
+def test_a_title_shows_where_a_prompt_differs_from_those_that_begin_alike():
+    preamble = "Answer with one program. " * 10
+    prompts = [f"{preamble}Add two numbers.", "Sort a\nlist.", f"{preamble}Add three numbers.", "Sort a list."]
+    assert make_titles(prompts) == [
+        "… program. Add two numbers.",
+        "Sort a list.",
+        "… program. Add three numbers.",
+        "Sort a list.",
+    ]
+
+
+def test_at_the_end_the_server_waits_for_a_slow_page(finished, monkeypatch):
+    monkeypatch.setattr("haloforge.page.serving.TEXTS_S", 0.2)
+    monkeypatch.setattr("haloforge.page.serving.END_POLL_S", 0.02)
+    with ThreadPoolExecutor() as page:
+        with serve_page(finished) as address:
+            client = PageClient(address)
+            client.update()
+            late_update = page.submit(lambda: time.sleep(0.6) or client.update())
+        assert late_update.result(timeout=5)["runs"]
 
 
 def test_a_killed_run_says_how_far_it_came_and_how_it_goes_on(tmp_path):

@@ -3,7 +3,10 @@ import { make } from "dom";
 
 export const pickTone = (solved) => (solved === null ? "open" : solved ? "good" : "bad");
 export const makeStatus = (status, solved) => make("span", { class: `pill ${pickTone(solved)}` }, status);
-const makePart = (title, text) => [make("h4", {}, title), make("pre", {}, text)];
+const makePart = (title, text, isFailure = false) => [
+  make("h4", isFailure ? { class: "bad" } : {}, title),
+  make("pre", isFailure ? { class: "message" } : {}, text),
+];
 
 /** `facts` are extra labels that are shown after the reward and the trust level. */
 export function makeVerdict({ status, details, error, reward, trust }, solved, facts = []) {

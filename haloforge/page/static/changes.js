@@ -1,5 +1,6 @@
 // The tasks that were won and lost between two models, each with both answers.
-import { makeAnswer } from "answer";
+import { changeAddress, makeLink, readAddress } from "address";
+import { makeAnswer, makeTests } from "answer";
 import { fill, make } from "dom";
 
 const MAX_PRINTED = 25;
@@ -24,13 +25,17 @@ async function makePairs(changes, { sides, won }, first, second) {
   return changes.map((change, at) => {
     const isWon = won.includes(change);
     const both = [makeSide(sides[0], before[at], after[at], !isWon), makeSide(sides[1], after[at], before[at], isWon)];
-    const title = make("h3", {}, `${isWon ? "Won" : "Lost"}: ${second.tasks[change[0]].id}`);
+    const [number, , , cycle, sample] = change;
+    const task = second.tasks[number];
+    const title = make("h3", {}, `${isWon ? "Won" : "Lost"}: ${task.id}`);
+    const link = makeLink("Show in the grid", second, { chosen: task.id, heldOut: "on", cycle, sample });
     return make(
       "div",
       {},
-      title,
+      make("div", { class: "spread" }, title, link),
       make("p", { class: "prompt" }, tasks[at].prompt),
       make("div", { class: "pair" }, both),
+      makeTests(task, tasks[at]),
     );
   });
 }
@@ -39,7 +44,8 @@ async function makePairs(changes, { sides, won }, first, second) {
 export async function showChanges(box, finding, first, second) {
   const { won, lost, sides } = finding;
   const shown = JSON.stringify([finding, first.at, first.reading, second.at, second.reading]);
-  if (box.shown === shown) return;
+  if (box.shown === shown) return box.showChosen?.();
+  box.showChosen = null;
   box.shown = shown;
   const all = [...lost, ...won];
   if (!all.length) return fill(box, sides && make("p", { class: "soft" }, "No task was won, and none was lost."));
@@ -56,19 +62,25 @@ export async function showChanges(box, finding, first, second) {
     screen,
     paper,
   ] = box.firstChild.children;
-  const findChange = (value) => all.find(([task]) => String(task) === value);
-  const makeOption = ([task]) => make("option", { value: task }, second.tasks[task].id);
+  const getId = ([task]) => second.tasks[task].id;
+  const makeOption = (change) => make("option", { value: getId(change) }, getId(change));
   const makeGroup = (label, changes) => changes.length > 0 && make("optgroup", { label }, changes.map(makeOption));
-  const [chosen] = findChange(list.value) ?? all[0];
   fill(title, `${won.length} won, ${lost.length} lost`);
   fill(list, makeGroup("Lost", lost), makeGroup("Won", won));
-  list.value = chosen;
-  list.onchange = async () => {
-    const { value } = list;
-    const pair = await makePairs([findChange(value)], finding, first, second);
-    if (list.value === value && box.shown === shown) fill(screen, pair);
+
+  // The address holds the chosen task under the id of the box.
+  box.showChosen = async () => {
+    const wanted = readAddress()[box.id];
+    const chosen = all.find((change) => getId(change) === wanted) ?? all[0];
+    list.value = getId(chosen);
+    const pair = await makePairs([chosen], finding, first, second);
+    if (list.value === getId(chosen) && box.shown === shown) fill(screen, pair);
   };
-  await list.onchange();
+  list.onchange = () => {
+    changeAddress({ [box.id]: list.value }, true);
+    box.showChosen();
+  };
+  await box.showChosen();
 
   // The browser does not wait for asynchronous work before printing, so build the print view now.
   const printed = [lost, won].flatMap((changes) => changes.slice(0, MAX_PRINTED));

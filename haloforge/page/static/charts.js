@@ -45,11 +45,13 @@ const SHARES = {
 function fitRewards(points) {
   const lowest = Math.min(...points.map((point) => point[2]));
   const span = Math.max(...points.map((point) => point[3])) - lowest || 1;
-  const name = (reward) => `${+reward.toPrecision(3)}`;
+  // The labels get enough decimals to differ, however close the rewards are.
+  const decimals = Math.min(20, Math.max(0, 1 - Math.floor(Math.log10(span))));
+  const name = (reward) => `${+reward.toFixed(decimals + 1)}`;
   return {
     place: (reward) => (reward - lowest) / span,
     name,
-    nameLevel: (level) => `${+(lowest + level * span).toPrecision(2)}`,
+    nameLevel: (level) => `${+(lowest + level * span).toFixed(decimals)}`,
     nameInterval: (low, high) => `${name(low)} to ${name(high)}`,
   };
 }

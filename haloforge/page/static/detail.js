@@ -4,6 +4,7 @@ import { fill, findById, make, moveFocus, nameCycle } from "dom";
 
 export const detail = findById("detail");
 let turn = 0;
+let shownSample;
 
 function makeChip(sample, isChosen) {
   const attributes = {
@@ -15,14 +16,16 @@ function makeChip(sample, isChosen) {
   };
   const marks = { good: "✓", bad: "✗", open: "?" };
   const mark = Number.isFinite(sample.reward) ? `(${+sample.reward.toPrecision(3)})` : marks[attributes.class];
-  return make("button", attributes, `${mark} ${sample.temperature || sample.fewShot ? sample.name : sample.name.replace(/^\d+/, "greedy")}`);
+  const name = sample.temperature || sample.fewShot ? sample.name : sample.name.replace(/^\d+/, "greedy");
+  return make("button", attributes, `${mark} ${name}`);
 }
 
-const listFacts = ({ language, temperature, fewShot, cutOff }) => [
+const listFacts = ({ language, temperature, fewShot, cutOff, hasFailedCall }) => [
   language,
   `temperature ${temperature}`,
   fewShot && "with few-shot context",
   cutOff && "cut off at the token limit",
+  hasFailedCall && "a tool call failed",
 ];
 
 export async function showDetail(run, { task, cycle, name }, unsorted) {
@@ -51,4 +54,6 @@ export async function showDetail(run, { task, cycle, name }, unsorted) {
       : make("p", { class: "soft" }, "No samples here."),
     makeTests(task, about),
   );
+  if (sample !== shownSample) detail.scrollTop = 0;
+  shownSample = sample;
 }

@@ -1,14 +1,14 @@
 // Ties filters, grid, detail and newest answers together: which cell is chosen, and how clicks and keys move it.
+import { changeAddress, readAddress } from "address";
 import { detail, showDetail } from "detail";
 import { fill, findById, formatCount } from "dom";
-import { advanceSearch, form, offerChoices, readFilters } from "filters";
+import { advanceSearches, listenToFilters, readFilters, showFilters } from "filters";
 import { TASKS_PER_PAGE, countCyclesPerPage, drawGrid, grid } from "grid";
 import { newest, showNewest } from "newest";
 
-const TYPING_PAUSE_MS = 150;
-let run, isLoading, view, typing;
-/** The cell that the user selected, and the one shown; filters can hide the former. Each is {task, cycle, name}. */
-let wanted, chosen;
+let run, isLoading, view;
+/** The cell that is shown, as {task, cycle, name}. It is that of the address, unless the filters hide that one. */
+let chosen;
 
 function applyFilters() {
   const { wantsTask, wantsSample } = readFilters();
@@ -30,15 +30,21 @@ function applyFilters() {
 
 function drawChoice() {
   const { tasks, cycles, listSamples } = view;
-  const task = tasks.includes(wanted.task) ? wanted.task : tasks[0];
-  const isVisible = task === wanted.task && cycles.includes(wanted.cycle);
-  chosen = isVisible ? wanted : { task, cycle: cycles.findLast((cycle) => listSamples(task, cycle).length) };
-  drawGrid(view, chosen);
+  const address = readAddress();
+  // A training task and a held-out one may have the same id.
+  const wanted = tasks.find((task) => task.id === address.chosen && task.heldOut === Boolean(address.heldOut));
+  const task = wanted ?? tasks[0];
+  chosen = { task, cycle: Number(address.cycle), name: address.sample };
+  if (!wanted || !cycles.includes(chosen.cycle)) {
+    chosen = { task, cycle: cycles.findLast((cycle) => listSamples(task, cycle).length) };
+  }
+  drawGrid(view, chosen, run.rewards);
   return showDetail(run, chosen, listSamples(task, chosen.cycle));
 }
 
 function drawAll() {
-  const isSearching = advanceSearch(run, drawAll);
+  showFilters(run);
+  const isSearching = advanceSearches(run, drawAll);
   view = applyFilters();
   const doing = isSearching ? ", searching…" : isLoading ? ", reading earlier cycles…" : "";
   fill(findById("count"), `${formatCount(view.count)} sample${view.count === 1 ? "" : "s"}${doing}`);
@@ -46,20 +52,20 @@ function drawAll() {
 }
 
 export function showSamples(shown, more) {
-  if (shown !== run) wanted = {};
   [run, isLoading] = [shown, more];
-  offerChoices(run);
   return drawAll();
 }
 
-function choose({ task, cycle, name }) {
-  wanted = { task, cycle, name };
+function choose({ task, cycle, name }, isSmall = false) {
+  if (!task) return;
+  changeAddress({ chosen: task.id, heldOut: task.heldOut && "on", cycle, sample: name }, isSmall);
   drawChoice();
 }
 
 function move(rows, columns) {
   const step = (list, from, by) => list[Math.max(0, Math.min(list.length - 1, list.indexOf(from) + by))];
-  choose({ ...chosen, task: step(view.tasks, chosen.task, rows), cycle: step(view.cycles, chosen.cycle, columns) });
+  const [task, cycle] = [step(view.tasks, chosen.task, rows), step(view.cycles, chosen.cycle, columns)];
+  choose({ ...chosen, task, cycle }, true);
 }
 
 const THROUGH_CYCLES = { ArrowLeft: [0, -1], ArrowRight: [0, 1] };
@@ -111,8 +117,5 @@ listenForClicks(newest, (number) => {
 });
 connectPager("task-pages", (by) => move(by * TASKS_PER_PAGE, 0));
 connectPager("cycle-pages", (by) => move(0, by * countCyclesPerPage()));
-form.oninput = (event) => {
-  clearTimeout(typing);
-  typing = setTimeout(drawAll, event.target.type === "search" ? TYPING_PAUSE_MS : 0);
-};
+listenToFilters(drawAll);
 addEventListener("resize", () => view && drawChoice());

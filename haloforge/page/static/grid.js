@@ -13,12 +13,25 @@ function pickStep(solved, decided) {
   return solved === decided ? 4 : Math.ceil((3 * solved) / decided);
 }
 
+/** A reward may be any number, so its colours run from the run's lowest reward to its highest. */
+function pickRewardStep(reward, { lowest, highest }) {
+  return highest > lowest ? Math.round((4 * (reward - lowest)) / (highest - lowest)) : 2;
+}
+
+function showScale({ lowest, highest }) {
+  const hasRewards = highest >= lowest;
+  const ends = hasRewards ? [`reward ${+lowest.toPrecision(4)}`, +highest.toPrecision(4)] : ["none", "all succeed"];
+  fill(findById("scale").firstElementChild, ends[0]);
+  fill(findById("scale").lastElementChild, ends[1]);
+}
+
 /** What a cell shows of its samples: a class for its colour, a short text, and the same in words. */
-function summarise(samples) {
+function summarise(samples, rewards) {
   const scored = samples.find((sample) => Number.isFinite(sample.reward));
   if (scored) {
     const mean = scored.task.meanRewards.get(scored.cycle); // of the whole cell, whatever the filters hide
-    return { look: "step-none", text: `${+mean.toPrecision(2)}`, outcome: `mean reward ${+mean.toPrecision(4)}` };
+    const look = `step-${pickRewardStep(mean, rewards)}`;
+    return { look, text: `${+mean.toPrecision(2)}`, outcome: `mean reward ${+mean.toPrecision(4)}` };
   }
 
   const solved = samples.filter((sample) => sample.solved).length;
@@ -33,8 +46,8 @@ function summarise(samples) {
   };
 }
 
-function makeCell(task, cycle, samples, isChosen, isDense) {
-  const { look, text, outcome } = summarise(samples);
+function makeCell(task, cycle, samples, { isChosen, isDense, rewards }) {
+  const { look, text, outcome } = summarise(samples, rewards);
   const attributes = {
     class: look,
     title: `${nameCycle(cycle)}: ${outcome}`,
@@ -50,7 +63,7 @@ function showPager(id, shown, all, words) {
   fill(findById(id).querySelector("span"), words);
 }
 
-export function drawGrid({ tasks, cycles, listSamples }, chosen) {
+export function drawGrid({ tasks, cycles, listSamples }, chosen, rewards) {
   const top = Math.floor(tasks.indexOf(chosen.task) / TASKS_PER_PAGE) * TASKS_PER_PAGE;
   const rows = tasks.slice(top, top + TASKS_PER_PAGE);
   // Pages of cycles are counted from the newest.
@@ -64,14 +77,16 @@ export function drawGrid({ tasks, cycles, listSamples }, chosen) {
     make("th", { scope: "col" }, text || (isDense ? 0 : "start")),
   );
   const body = rows.map((task, at) => {
-    const cells = columns.map((cycle) =>
-      makeCell(task, cycle, listSamples(task, cycle), task === chosen.task && cycle === chosen.cycle, isDense),
-    );
+    const cells = columns.map((cycle) => {
+      const isChosen = task === chosen.task && cycle === chosen.cycle;
+      return makeCell(task, cycle, listSamples(task, cycle), { isChosen, isDense, rewards });
+    });
     return [
       task.group !== rows[at - 1]?.group && make("tr", {}, make("th", { colspan: head.length }, task.group)),
       make("tr", {}, make("th", { scope: "row", class: "one-line", title: task.id }, task.title || task.id), cells),
     ];
   });
+  showScale(rewards);
   grid.classList.toggle("dense", isDense);
   fill(grid, make("thead", {}, make("tr", {}, head)), make("tbody", {}, body));
   showPager("task-pages", rows, tasks, `tasks ${top + 1}–${top + rows.length} of ${formatCount(tasks.length)}`);

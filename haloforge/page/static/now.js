@@ -15,6 +15,15 @@ async function stopRun(run) {
   }
 }
 
+/** Without its server the page cannot know whether a run goes on, so it shows neither "running" nor a time left. */
+export function showLostRun(run) {
+  if (run.now.state === "running") {
+    const headline = "The run was still running when the server last answered.";
+    run.now = { ...run.now, state: "unknown", headline, lines: [], command: null, can_stop: false };
+  }
+  showNow(run);
+}
+
 export function showNow(run) {
   const { state, headline, lines, share, warnings, command, can_stop: canStop } = run.now;
   const [pill, progress, stop] = ["state", "progress", "stop"].map(findById);

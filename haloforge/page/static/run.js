@@ -6,14 +6,18 @@ export class Run {
   samples = [];
   /** The values that the filters offer. */
   choices = { group: new Set(), kind: new Set(), status: new Set(), language: new Set() };
+  failures = [];
+  /** The lowest and the highest reward of a reward function, between which the grid's colours run. */
+  rewards = { lowest: Infinity, highest: -Infinity };
   #texts = { tasks: new Map(), samples: new Map() };
 
   constructor(at) {
     this.at = at;
   }
 
-  takeNews({ name, known, now, summary, tasks, samples }) {
+  takeNews({ name, known, now, summary, failures, tasks, samples }) {
     Object.assign(this, { name, known, reading: known.reading, now, summary: summary ?? this.summary });
+    this.failures = failures ?? this.failures;
     for (const row of tasks) this.#addTask(row);
     for (const row of samples) this.#addSample(row);
   }
@@ -36,14 +40,20 @@ export class Run {
     this.choices.kind.add(kind);
   }
 
-  #addSample([taskNumber, name, temperature, fewShot, cutOff, cycle, status, solved, language, reward, meanReward]) {
+  #addSample([taskNumber, name, temperature, fewShot, cutOff, cycle, ...verdict]) {
+    const [status, solved, language, failure, hasFailedCall, reward, meanReward] = verdict;
     const [number, task] = [this.samples.length, this.tasks[taskNumber]];
     const sample = { number, task, name, temperature, fewShot, cutOff, cycle, status, solved, language, reward };
+    Object.assign(sample, { failure, hasFailedCall });
     if (!task.cells.has(cycle)) task.cells.set(cycle, []);
     const cell = task.cells.get(cycle);
     const earlier = cell.findIndex((other) => other.name === name);
     cell[earlier < 0 ? cell.length : earlier] = sample;
-    if (meanReward !== null) task.meanRewards.set(cycle, meanReward);
+    if (reward !== null) {
+      task.meanRewards.set(cycle, meanReward);
+      this.rewards.lowest = Math.min(this.rewards.lowest, reward);
+      this.rewards.highest = Math.max(this.rewards.highest, reward);
+    }
     this.samples.push(sample);
     this.choices.status.add(status);
     this.choices.language.add(language);

@@ -47,11 +47,12 @@ const fileCalls = {
     return update;
   },
   texts: ({ run, kind, numbers }) => Promise.all(numbers.map((number) => readPacked(run, kind, number))),
-  async search({ run, text, start, end }) {
+  async search({ run, kind, text, start, end }) {
     const found = [];
     for (let number = start; number < end; number++) {
-      const { program } = await readPacked(run, "samples", number);
-      if (program.toLowerCase().includes(text.toLowerCase())) found.push(number);
+      const { prompt, program, turns = [] } = await readPacked(run, kind, number);
+      const searched = prompt ?? [program, ...turns.map(([title, said]) => `${title}\n${said}`)].join("\n");
+      if (searched.toLowerCase().includes(text.toLowerCase())) found.push(number);
     }
     return found;
   },

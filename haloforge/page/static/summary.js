@@ -40,7 +40,7 @@ export function showSummary(run) {
   fill(findById("times"), makeTimes(times));
   fill(findById("settings"), settings);
   findById("since-start").hidden = !finding.sides;
-  showChanges(findById("changes"), finding, run, run);
+  return showChanges(findById("changes"), finding, run, run);
 }
 
 export function showComparison(run, other, finding) {
@@ -56,5 +56,5 @@ export function showComparison(run, other, finding) {
   findById("comparison").hidden = false;
   fill(findById("compared"), makeSentence(finding));
   fill(findById("both-curves"), charts);
-  showChanges(findById("differences"), finding, other, run);
+  return showChanges(findById("differences"), finding, other, run);
 }

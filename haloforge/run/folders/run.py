@@ -10,6 +10,8 @@ statistics.py defines what is stored.
 from __future__ import annotations
 
 import logging
+import os
+import re
 import shutil
 import time
 from collections.abc import Iterable, Iterator
@@ -61,6 +63,31 @@ VALIDATION_SET = "validation"
 """A held-out set of this name is used for validation, so that no training prompts need to be set aside."""
 TEST_SET = "heldout"
 """The name of a test set that the user has not named."""
+_VERDICTS_FILE = re.compile(r"cycle_(\d+)_(?:(eval|validation)_)?verified(?:_at_(\d+))?(?:_scaled_(\d+))?\.jsonl")
+
+
+class VerdictsName(NamedTuple):
+    """What the name of a verdicts file says, as in cycle_3_eval_verified_at_12.jsonl."""
+
+    checkpoint: Checkpoint
+    stage: str
+    """training | validation | eval"""
+
+    @property
+    def is_held_out(self) -> bool:
+        return self.stage != "training"
+
+
+def list_verdicts_files(files: Files) -> dict[str, VerdictsName]:
+    """Return the files with verdicts on training, validation and test tasks, by name."""
+    names = os.listdir(files.folder) if files.folder.is_dir() else []
+    found = {}
+    for name in (*names, *files.changes):
+        if match := _VERDICTS_FILE.fullmatch(name):
+            cycle, stage, update, percent = match.groups()
+            checkpoint = Checkpoint(int(cycle), int(update) if update else None, int(percent or 100))
+            found[name] = VerdictsName(checkpoint, stage or "training")
+    return found
 
 
 def parse_sample_id(sample_id: str, is_held_out: bool) -> tuple[str, str]:

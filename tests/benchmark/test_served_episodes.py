@@ -95,13 +95,16 @@ def read_result():
         return json.load(file)
 
 
+@pytest.mark.long
 def test_a_comparison_warns_of_tools_on_one_side_and_its_page_has_the_calls(service):
     lay_out(service, ("count", '{"article": "nuts"}'))
     run(service, "--tools=store.py")
+    Path("r.json").rename("tools.json")
+    Path("r.samples").rename("tools.samples")
     service.answer = lambda _: make_completion("3", tokens=10)
-    run(service, "--output=plain.json")
+    run(service)
 
-    said = CliRunner().invoke(app, ["benchmark", "compare", "r.json", "plain.json"]).output
+    said = CliRunner().invoke(app, ["benchmark", "compare", "tools.json", "r.json"]).output
     assert "not measured alike. The results differ in tools" in said
     assert '<h4>Failure of call 1: count</h4><pre class="message">' in Path("compare.html").read_text()
 

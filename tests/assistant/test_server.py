@@ -166,6 +166,7 @@ def test_a_bad_call_is_refused_with_the_reason(call, tool, arguments, words):
 def test_the_status_is_that_of_the_command_with_fewer_cycles(call, project, monkeypatch):
     monkeypatch.chdir(project)
     whole = json.loads(CliRunner().invoke(app, ["status", "runs/old", "--json"]).stdout)
+    del whole["failures"]  # it names every failed task, which would fill an assistant's context
     assert (whole["state"], len(whole["results"])) == ("finished", 6)
     results = [whole["results"][cycle] for cycle in sorted({0, whole["best_cycle"], 3, 4, 5})]
     assert call("status", run="runs/old") == whole | {"results": results, "warnings": whole["warnings"][-3:]}

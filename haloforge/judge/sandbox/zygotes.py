@@ -17,9 +17,9 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
+from typing import Any
 
 from haloforge.core.errors import MissingTool, SandboxFault
 from haloforge.judge.sandbox import filter as seccomp
@@ -160,7 +160,7 @@ class Zygote:
             all_mounts = (*python_mounts, *mounts, *packages)
             settings = surroundings or Surroundings()
             hidden = settings.hidden
-            preload: tuple[Sequence[str | tuple[str, str]], ...] | None = None
+            preload: tuple[Any, ...] | None = None
             if flavour:
                 preload = (flavour.modules, packages)
             if preload and user_python:

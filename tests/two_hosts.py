@@ -77,9 +77,10 @@ class Job:
     def results(self) -> dict[str, Any]:
         """All that must be equal where the same run was played: rows without timings, and the adapter's files."""
         found: dict[str, Any] = {name: text for name, text in self.files.items() if "_final/adapter_" in name}
+        skipped = {*TIMINGS, "sources"}  # the stored tasks name the folder that they were read from
         for name, text in self.files.items():
             if name.endswith(".jsonl"):
-                rows = [{k: v for k, v in json.loads(row).items() if k not in TIMINGS} for row in text.splitlines()]
+                rows = [{k: v for k, v in json.loads(row).items() if k not in skipped} for row in text.splitlines()]
                 found[name] = sorted(json.dumps(row, sort_keys=True) for row in rows)
         return found
 

@@ -47,7 +47,10 @@ def has_forgotten(general_gain: Gain) -> bool:
 
 
 def is_healthier(skill: GeneralSkill, selected_skill: GeneralSkill) -> bool:
-    return not skill["has_forgotten"] and skill["after"] > selected_skill["after"]
+    """Whether a model has kept what the selected one lost. On few tasks, one more right answer can make a large loss
+    insignificant, so it must also solve at least half as many more as that has lost."""
+    halfway = (selected_skill["before"] + selected_skill["after"]) / 2
+    return not skill["has_forgotten"] and skill["after"] >= halfway
 
 
 @dataclass(eq=False)

@@ -101,6 +101,13 @@ def test_a_clear_loss_stands_in_the_line_of_the_gain(tmp_path):
     assert verdict.endswith("It has lost general skill: 20 → 8 of 20 general Python tasks.")
 
 
+def test_a_loss_that_is_only_just_insignificant_is_no_reason_for_a_weaker_adapter(tmp_path):
+    run = make(tmp_path, lambda alpha, cycle: 6 if alpha == 10 else 5)
+    play(run)
+    assert run.folder.best == Checkpoint(2)
+    assert read_ending(tmp_path).startswith("Better here, but worse in general")
+
+
 def test_right_answers_take_turns_from_the_first_update_also_across_a_resume(tmp_path):
     settings = ON | {"raft.num_cycles": 3}
     whole = make(tmp_path / "whole", settings=settings)

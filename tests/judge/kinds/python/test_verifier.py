@@ -224,7 +224,7 @@ def test_an_object_in_the_place_of_a_number_fails(python):
         (task("import numpy\nassert add(1, 2) == 3\n"), "import numpy, which their sandbox lacks"),
         (
             task(ASSERTS, reference=f"import numpy\n{ADD}"),
-            r"No module named 'numpy'; list the missing package in verifier\.python_p",
+            r"No module named 'numpy'; name it in verifier\.python_p",
         ),
         (Task("p", "p", "python"), "needs Python tests"),
         *(

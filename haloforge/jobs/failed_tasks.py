@@ -24,6 +24,7 @@ def write_failed_tasks(run: RunFolder, among: SetName, message: str, file: Path)
     """
     if file.suffix != ".jsonl":
         raise BadInput(f"--output {file} is for tasks; expected a name that ends in .jsonl")
+    require_own_file(file, lambda existing: was_written(existing, _COMMAND))
     ids = _find_ids(run, among, message)
 
     inputs = read_stored_tasks(run.path)
@@ -33,7 +34,6 @@ def write_failed_tasks(run: RunFolder, among: SetName, message: str, file: Path)
     if not stored.keys() >= set(ids):
         raise BadInput(f"{format_path(run.path)} has not stored these tasks; `haloforge status --json` lists their ids")
 
-    require_own_file(file, lambda existing: was_written(existing, _COMMAND))
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
         write_prompts(file, [stored[id_] for id_ in ids])

@@ -37,6 +37,7 @@ COMMANDS = {
     "benchmark compare": ("a.json b.json --output out/page.html", ["page.html"]),
     "benchmark full": ("--model model --output out", ["summary.json", "after.json", "raft/metrics.jsonl"]),
     "report": ("run --output out", ["report.html"]),
+    "status": ("run --failure wrong --output out/rows.jsonl", ["rows.jsonl"]),
     "verify": ("answer.py --expect 1 --output out/rows.jsonl", ["rows.jsonl", "rows.jsonl.from.json"]),
     "test": ("--report out/machine.md", ["machine.md"]),
     "data prepare": ("--dataset humaneval --input humaneval.jsonl --output out/rows.jsonl", ["rows.jsonl"]),

@@ -215,7 +215,7 @@ class ReplayBlock(Block):
     file: str | None = None
     """Rows as for SFT, ideally the model's own verified answers. They take the place of `own_answers`."""
     own_answers: bool | Literal["auto"] = "auto"
-    """The starting model answers up to 320 built-in general tasks, and its right answers are replayed. auto: on when
+    """The starting model answers up to 320 built-in general tasks, and its answers are replayed. auto: on when
     training on given solutions of code tasks: references, a teacher's answers, or SFT rows."""
     share: ShareBelowOne = 0.2
     """Fraction of the training rows that are replayed."""

@@ -254,6 +254,11 @@ class RowFile:
             self._file.write(format_json_line(row).encode())
             self._file.flush()
 
+    def copy_to(self, target: RowFile) -> None:
+        """Replace the target's rows with these, if this file exists."""
+        if self.path.exists():
+            write_text(target.path, "".join(map(format_json_line, self.read())))
+
     def close(self) -> None:
         if self._file is not None:
             self._file.close()

@@ -16,7 +16,7 @@ from haloforge.config import RaftConfig, SftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import RowFile, format_json_line, write_text
-from haloforge.core.records import Sample, Task
+from haloforge.core.records import Sample, Task, VerifiedSample
 from haloforge.engine.seeds import derive_seed
 from haloforge.evaluation.evaluate import evaluate, make_requests
 from haloforge.evaluation.grading import Grader
@@ -36,7 +36,7 @@ from haloforge.progress.stages import Stage
 from haloforge.progress.start_limit import LOADING, limit_start
 from haloforge.run.folders.sft import SftFolder
 from haloforge.run.loop.forgetting import GeneralTasks
-from haloforge.run.loop.replay import MAX_ANSWER_TOKENS, PROBE_TASKS, count_replay_tasks, select_right_answers
+from haloforge.run.loop.replay import MAX_ANSWER_TOKENS, PROBE_TASKS, count_replay_tasks, select_replayed, solves_any
 
 log = logging.getLogger("haloforge")
 
@@ -149,7 +149,7 @@ async def _answer_tasks(
     deadline: Deadline | None,
     watch: RunWatch,
 ) -> list[Sample]:
-    """Return the right answers to as many tasks as the training needs and the time allows."""
+    """Return the answers to as many tasks as the training needs and the time allows."""
     from haloforge.actors.group import start_sampling_actors
     from haloforge.actors.planning import plan_cluster
 
@@ -171,7 +171,7 @@ async def _answer_tasks(
         cache = stack.enter_context(closing(open_run_cache(plan.config, verifiers.fingerprints)))
         grader = Grader(verifiers, cache, config.verifiers.max_infra_errors)
 
-        async def answer(tasks: Sequence[Task]) -> list[Sample]:
+        async def answer(tasks: Sequence[Task]) -> list[VerifiedSample]:
             rollout = await evaluate(
                 generator,
                 grader,
@@ -182,17 +182,16 @@ async def _answer_tasks(
                 stage=Stage("replay", total=len(tasks)),
                 progress=progress,
             )
-            return select_right_answers(rollout.verified)
+            return rollout.verified
 
         probe = general.replay[:PROBE_TASKS]
         start_time = time.monotonic()
-        right = await answer(probe)
-        if not right:
+        if not solves_any(await answer(probe)):
             log.info("no replay: the model solves none of %d general tasks", len(probe))
             return []
 
         answer_s = (time.monotonic() - start_time) / len(probe)
         replayed_rows = prepared.config.replay.ratio * len(prepared.parts[0])
         seconds_left = deadline.seconds_left if deadline else None
-        count = count_replay_tasks(replayed_rows, len(right) / len(probe), seconds_left, answer_s)
-        return await answer(general.replay[:count])
+        count = count_replay_tasks(replayed_rows, seconds_left, answer_s)
+        return select_replayed(await answer(general.replay[:count]))

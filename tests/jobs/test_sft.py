@@ -323,13 +323,13 @@ def list_replayed(call) -> list[SftRow]:
     return [row for row in call.job.rows if not row.completion.startswith("def f")]
 
 
-def test_rows_of_code_get_the_models_right_answers_and_a_resume_the_same_ones(place, trainer, engine, capsys):
+def test_rows_of_code_get_the_models_own_answers_and_a_resume_the_same_ones(place, trainer, engine, capsys):
     trainer.break_after = 4
     assert sft(*GOOD) == 3
     replayed = list_replayed(trainer.calls[0])
     assert len({row.prompt for row in replayed}) == len(replayed) == round(57 / 4)
-    assert {row.completion for row in replayed} == {"good 0"}
-    assert len(engine.requests) == 29, "twice the need, because half of the answers are right"
+    assert {row.completion for row in replayed} == {"good 0", "bad 0"}
+    assert len(engine.requests) == 16
 
     stored = (place / "out/own_answers.jsonl").rename(place / "aside.jsonl")
     assert sft(*GOOD) == 2
@@ -338,7 +338,7 @@ def test_rows_of_code_get_the_models_right_answers_and_a_resume_the_same_ones(pl
     stored.rename(place / "out/own_answers.jsonl")
     assert sft(*GOOD) == 0
     assert trainer.calls[1].job.rows == trainer.calls[0].job.rows
-    assert len(engine.requests) == 29
+    assert len(engine.requests) == 16
 
 
 def test_sft_replays_nothing_if_told_so_or_if_the_model_solves_nothing(trainer, engine):

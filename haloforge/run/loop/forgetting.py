@@ -1,6 +1,6 @@
 """Keeps training from costing the model its general skill, and measures whether it did.
 
-`replay.own_answers` has the starting model answer built-in general tasks, and mixes its right answers into each update.
+`replay.own_answers` has the starting model answer built-in general tasks, and mixes its answers into each update.
 `evaluation.forgetting` measures it and the selected checkpoint on other such tasks. If that has clearly lost skill,
 the run delivers a weaker adapter or another checkpoint that has not, and that validation cannot tell from it.
 """
@@ -14,7 +14,6 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from haloforge.config.deadline import TimeIsUp
-from haloforge.core.files import RowFile, write_text
 from haloforge.core.records import Task, TrainingExample, VerifiedSample
 from haloforge.data.history import TaskHistory
 from haloforge.evaluation.rows import RolloutRows
@@ -29,7 +28,8 @@ from haloforge.run.loop.replay import (
     PROBE_TASKS,
     count_affordable,
     count_replay_tasks,
-    select_right_answers,
+    select_replayed,
+    solves_any,
 )
 from haloforge.run.loop.sources.curriculum import Curriculum
 from haloforge.run.reports.general_skill import format_skill
@@ -80,7 +80,7 @@ class Forgetting:
         self._begin_plan()
         stage: _Stage = "general" if check_tasks else "replay"
         verified = await self._answer(stage, START, (check_tasks or replay_tasks)[:PROBE_TASKS])
-        if not select_right_answers(verified):
+        if not solves_any(verified):
             log.info("no replay and no check of general skill: the model solves none of %d such tasks", len(verified))
             return
 
@@ -88,9 +88,9 @@ class Forgetting:
             affordable = count_affordable(self._seconds_left, CHECK_TIME_SHARE, self._answer_s)
             count = self._plan.setdefault("check_tasks", int(min(len(check_tasks), affordable)))
             self._check_tasks = check_tasks[:count]
-            verified = await self._answer("general", START, self._check_tasks)
+            await self._answer("general", START, self._check_tasks)
         if replay_tasks:
-            await self._collect_own_answers(replay_tasks, len(select_right_answers(verified)) / len(verified))
+            await self._collect_own_answers(replay_tasks)
         self.folder.save()
 
     def _is_on(self, setting: bool | Literal["auto"]) -> bool:
@@ -109,24 +109,23 @@ class Forgetting:
         run["general"] = self.curriculum.leader.statistics["run"].get("general", own_plan).copy()
 
         if real_run := self.curriculum.same_start:
-            for kind in _FILES.values():
-                _copy_rows(real_run.rows(0, kind.samples), self.folder.rows(0, kind.samples))
+            copy_general_answers(real_run, self.folder)
 
-    async def _collect_own_answers(self, tasks: Sequence[Task], solved_share: float) -> None:
+    async def _collect_own_answers(self, tasks: Sequence[Task]) -> None:
         replayed_rows = self.answering.config.replay.ratio * self.curriculum.estimate_rows(self.checkpoints)
-        wanted = count_replay_tasks(replayed_rows, solved_share, self._seconds_left, self._answer_s)
+        wanted = count_replay_tasks(replayed_rows, self._seconds_left, self._answer_s)
         tasks = tasks[: self._plan.setdefault("replay_tasks", min(len(tasks), wanted))]
 
         verified = await self._answer("replay", START, tasks)
-        right = {sample.prompt_id: sample for sample in select_right_answers(verified)}
-        solved = [task for task in tasks if task.id in right]
-        for task in solved:
-            sample = right[task.id]
+        answers = {sample.prompt_id: sample for sample in select_replayed(verified)}
+        replayed = [task for task in tasks if task.id in answers]
+        for task in replayed:
+            sample = answers[task.id]
             self.own_answers.append(TrainingExample(sample.id, sample.prompt_token_ids, sample.token_ids))
-        log.info("replay: the model's %d right answers to %d general tasks", len(solved), len(tasks))
+        log.info("replay: the model's answers to %d general tasks", len(replayed))
 
         history = TaskHistory.read(self.folder.path)
-        history.add_tasks({"training": solved})
+        history.add_tasks({"training": replayed})
         history.write(self.folder.path)
 
     # ── after training ──────────────────────────────────────────────────────────────────────────────────────────
@@ -226,6 +225,7 @@ class Forgetting:
         return deadline.seconds_left if deadline else None
 
 
-def _copy_rows(source: RowFile, target: RowFile) -> None:
-    if source.path.exists():
-        write_text(target.path, source.path.read_text(encoding="utf-8"))
+def copy_general_answers(source: RunFolder, target: RunFolder) -> None:
+    """Give a run the answers of another that has the same starting model."""
+    for kind in _FILES.values():
+        source.rows(0, kind.samples).copy_to(target.rows(0, kind.samples))

@@ -20,10 +20,16 @@ REPLAY_TIME_SHARE = 0.1
 _T = TypeVar("_T")
 
 
-def select_right_answers(verified: Iterable[VerifiedSample]) -> list[Sample]:
-    """Return the answers that pass their tests and have ended. One that was cut off would teach not to stop."""
-    passed = (judged.sample for judged in verified if judged.result.status == PASSED)
-    return [sample for sample in passed if sample.finish_reason == "stop"]
+def solves_any(verified: Iterable[VerifiedSample]) -> bool:
+    return any(judged.result.status == PASSED for judged in verified)
+
+
+def select_replayed(verified: Iterable[VerifiedSample]) -> list[Sample]:
+    """Return the answers that have ended. One that was cut off would teach not to stop.
+
+    Wrong answers count too: replay holds the model where it was, and a small model gets too few right for that.
+    """
+    return [judged.sample for judged in verified if judged.sample.finish_reason == "stop"]
 
 
 def count_affordable(seconds: float | None, share: float, answer_s: float) -> float:
@@ -33,15 +39,14 @@ def count_affordable(seconds: float | None, share: float, answer_s: float) -> fl
     return max(MIN_TASKS, int(share * seconds / answer_s))
 
 
-def count_replay_tasks(replayed_rows: float, solved_share: float, seconds: float | None, answer_s: float) -> int:
+def count_replay_tasks(replayed_rows: float, seconds: float | None, answer_s: float) -> int:
     """Return how many tasks to answer, so that no answer is replayed twice, as far as the time allows.
 
     Args:
         replayed_rows: how many the whole training will mix in.
-        solved_share: of the general tasks that the model has answered so far. It must be above 0.
         seconds: the time that is left.
     """
-    needed = max(PROBE_TASKS, math.ceil(replayed_rows / solved_share))
+    needed = max(PROBE_TASKS, math.ceil(replayed_rows))
     return int(min(needed, count_affordable(seconds, REPLAY_TIME_SHARE, answer_s)))
 
 

@@ -108,14 +108,14 @@ def test_a_loss_that_is_only_just_insignificant_is_no_reason_for_a_weaker_adapte
     assert read_ending(tmp_path).startswith("Better here, but worse in general")
 
 
-def test_right_answers_take_turns_from_the_first_update_also_across_a_resume(tmp_path):
+def test_right_and_wrong_answers_take_turns_from_the_first_update_also_across_a_resume(tmp_path):
     settings = ON | {"raft.num_cycles": 3}
     whole = make(tmp_path / "whole", settings=settings)
     play(whole)
     stream = [id_ for update in whole.trainer.replayed for id_ in update]
     assert all(whole.trainer.replayed)
-    assert len(stream) > 4
-    assert stream == (["r0", "r2", "r4", "r6"] * len(stream))[: len(stream)]
+    assert len(stream) > 8
+    assert stream == [f"r{position % 8}" for position in range(len(stream))]
     assert {request.max_new_tokens for request in list_general_requests(whole)} == {MAX_ANSWER_TOKENS}
 
     first = make(tmp_path / "resumed")
@@ -174,7 +174,7 @@ def test_a_run_that_skips_its_references_replays_nothing(tmp_path):
 
 @pytest.mark.parametrize(("seconds", "expected"), [(None, 200), (3000, 150), (10, 32)])
 def test_the_tasks_for_replay_follow_the_need_and_the_time(seconds, expected):
-    assert count_replay_tasks(replayed_rows=100, solved_share=0.5, seconds=seconds, answer_s=2.0) == expected
+    assert count_replay_tasks(replayed_rows=200, seconds=seconds, answer_s=2.0) == expected
 
 
 def test_small_updates_get_their_share_of_replay_together():

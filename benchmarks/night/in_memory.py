@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
+from copy import copy
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -70,6 +71,18 @@ class HeldOutSet:
             solved = np.where(self._learns, solved, solve(START_SKILL, self._difficulty, self._luck, GREEDY_LUCK))
         return (solved | self.is_memorised).astype(float)
 
+    def shows_gain(self, progress: Progress) -> bool:
+        """Whether the report would call these weights "Better"."""
+        tested = estimate_gain(self.answer(progress), self.answer(Progress()), self.groups)
+        return tested.is_significant and tested.mean > 0
+
+    def fork(self, learner: Learner) -> HeldOutSet:
+        """Return the same tasks for another run, which has its own luck."""
+        forked = copy(self)
+        forked.learner = learner
+        forked._luck = self._draw()
+        return forked
+
     def _draw(self) -> NDArray[np.float64]:
         return self._rng.standard_normal(len(self.problems))[self.problems]
 
@@ -77,7 +90,7 @@ class HeldOutSet:
 class Night:
     """One night, with the stages of `run_raft` reduced to what its decisions see."""
 
-    def __init__(self, file: TaskFile, validation: HeldOutSet, rng: np.random.Generator) -> None:
+    def __init__(self, file: TaskFile, validation: HeldOutSet, rng: np.random.Generator, start_scores: Scores) -> None:
         self.config = file.config
         self.validation = validation
         self.rng = rng
@@ -88,7 +101,7 @@ class Night:
         self.rollbacks = 0
         self.progress = Progress()
         self.validated_at: list[int] = []
-        start = Candidate(Checkpoint(0), 0, validation.answer(self.progress))
+        start = Candidate(Checkpoint(0), 0, start_scores)
         self.lineage = Lineage(start, validation.groups)
         self.saved = {start: self.progress}
 
@@ -103,13 +116,13 @@ class Night:
                 if (is_due and self._validate()) or self.samples >= NIGHT_SAMPLES:
                     return
 
-    def train_on_samples(self, watches_rewards: bool) -> None:
+    def train_on_samples(self, watches_rewards: bool, until: float = NIGHT_SAMPLES) -> None:
         prompts = self.config.raft.update_size or self.training_tasks
         size = prompts * self.config.raft.samples_per_prompt
         rewards: list[NDArray[np.float64]] = []
         has_regressed = False
 
-        while self.samples < NIGHT_SAMPLES:
+        while self.samples < until:
             before = self.samples
             self.samples += size
             if watches_rewards:
@@ -169,7 +182,7 @@ def simulate(learner: Learner, size: int, seeds: Iterable[int], watches_rewards:
         validation.draw_tasks(rng)
         test.draw_tasks(rng)
 
-        night = Night(file, validation, rng)
+        night = Night(file, validation, rng, validation.answer(Progress()))
         if learner.has_references:
             night.train_on_references()
             night.progress = night.saved[night.lineage.roll_back()]
@@ -178,8 +191,7 @@ def simulate(learner: Learner, size: int, seeds: Iterable[int], watches_rewards:
         selected = night.close()
 
         is_trained = selected != Progress()
-        tested = estimate_gain(test.answer(selected), test.answer(Progress()), test.groups)
-        is_called_better = is_trained and tested.is_significant and tested.mean > 0
+        is_called_better = test.shows_gain(selected) and is_trained
         gain = learner.share_that_learns * learner.get_gain(selected)
         outcomes.append(Outcome(gain, is_trained, night.rollbacks, has_dropped_references, is_called_better))
     return outcomes

@@ -32,6 +32,7 @@ SECTIONS = {
     "Prepare a run": {
         "models": Command("models:app", "List, recommend, download, validate and remove models."),
         "sft": Command("sft:group", "Supervised fine-tuning (SFT) on prompts with answers."),
+        "sweep": Command("sweep:sweep", "Try several settings or models, and train the best."),
         "config": Command("config:app", "Show, check and describe configs."),
         "plan": Command("plan:plan", "Estimate a run's device placement and memory."),
         "forecast": Command("raft:forecast", "Estimate a RAFT run's pass rates and duration."),
@@ -53,7 +54,7 @@ SECTIONS = {
         "version": Command("cli:version", "Print the version."),
     },
     "Experimental": {
-        "improve": Command("improve:improve", "Train on a project, from making tasks to the export."),
+        "improve": Command("improve:improve", "Train on a project or a library, from making tasks to the export."),
         "vlm": Command("vlm:app", "Train and evaluate vision-language models."),
     },
 }

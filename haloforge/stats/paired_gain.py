@@ -56,7 +56,11 @@ class Gain:
 
     @property
     def is_promising(self) -> bool:
-        return self.mean >= PROMISING_Z * self.error
+        return self.is_promising_among(1)
+
+    def is_promising_among(self, candidates: int) -> bool:
+        """The best of several candidates leads by luck more often than a single run, so it needs a larger lead."""
+        return self.mean >= PROMISING_Z * (1 + math.log(candidates)) * self.error
 
     @property
     def is_significant(self) -> bool:

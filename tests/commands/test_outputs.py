@@ -26,6 +26,7 @@ COMMANDS = {
     "vlm train": ("--model model --dataset pictures.jsonl --output out", RUN_NAMES[:1]),
     "sft train": ("--model model --data rows.jsonl --output out", [*RUN_NAMES, "checkpoint-9/model.safetensors"]),
     "models train": ("qwen2.5-coder --data rows.jsonl --output out", RUN_NAMES[:1]),
+    "sweep": (f"{TRAIN} --hours 2 --try lora.r=4,8", ["sweep.json", "1-4/metrics.jsonl"]),
     "improve": ("tasks.jsonl --model model --hours 2 --output out", ["request.json", "export/model.gguf"]),
     "export": ("model --format merged --output out", ["config.json"]),
     "benchmark run": ("--model model --tasks tasks.jsonl --output out/result.json", RESULT_NAMES),

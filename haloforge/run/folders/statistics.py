@@ -372,6 +372,8 @@ class RunRecord(TypedDict):
     baselines: NotRequired[BaselineRecord]
     interval: NotRequired[int]
     """The number of samples between two validations."""
+    sweep_size: NotRequired[int]
+    """The number of candidates, if it is one of a sweep's."""
     criterion: NotRequired[str]
     """REWARD, if a reward function scores the samples."""
     trainers_form: bool

@@ -337,6 +337,9 @@ class Checkpoints:
                 self.folder.cycle(checkpoint.cycle)["validation"] = entry["validation"]
         return scores
 
+    def read_outcomes(self, checkpoint: Checkpoint) -> dict[str, Outcome]:
+        return self._make_outcomes(self._read_scores(checkpoint))
+
     def _read_scores(self, checkpoint: Checkpoint) -> Scores:
         """Read the score of each validation task's greedy answer."""
         scores: dict[str, float | None] = dict.fromkeys(self.tasks)
@@ -364,10 +367,10 @@ class Checkpoints:
         return read_floor(verdicts_file)
 
     def _make_outcomes(self, scores: Scores) -> dict[str, Outcome]:
-        return make_outcomes(dict(zip(self.tasks, scores, strict=True)), self._groups)
+        return make_outcomes(dict(zip(self.tasks, scores, strict=True)), self.groups)
 
     @property
-    def _groups(self) -> dict[str, int]:
+    def groups(self) -> dict[str, int]:
         """The number of each validation task's group, by id."""
         split = self.folder.statistics["run"]["split"]
         return split["groups"].get(split["validation_set"] or VALIDATION_SET, {})
@@ -378,8 +381,9 @@ class Checkpoints:
 
     @cached_property
     def _lineage(self) -> Lineage:
-        groups = number_groups(self._groups.get(id_, id_) for id_ in self.tasks)
-        lineage = Lineage(self._read_candidate(self._entries[0]), groups)
+        groups = number_groups(self.groups.get(id_, id_) for id_ in self.tasks)
+        sweep_size = self.folder.statistics["run"].get("sweep_size", 1)
+        lineage = Lineage(self._read_candidate(self._entries[0]), groups, sweep_size=sweep_size)
         for entry in self._entries[1:]:
             if not entry.get("is_abandoned"):
                 lineage.trained.append(self._read_candidate(entry))

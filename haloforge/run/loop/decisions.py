@@ -85,6 +85,8 @@ class Lineage:
     delivered: Candidate | None = None
     """The model that the previous command ended with. It stays selectable even if a rollback abandons it. Like a
     closing checkpoint, it has no say in training."""
+    sweep_size: int = 1
+    """The number of runs among which a sweep chooses by the same validation tasks."""
     _averages: dict[tuple[Candidate, ...], _Average] = field(default_factory=dict)
     _differences: dict[frozenset[Candidate], bool] = field(default_factory=dict)
 
@@ -173,7 +175,8 @@ class Lineage:
     def _find_best(self, candidates: Sequence[Candidate]) -> Candidate:
         """Return the leader if its gain is promising, and otherwise the starting model."""
         leader = self._find_leader(candidates)
-        return leader if self._average(leader, candidates).gain.is_promising else self.start
+        gain = self._average(leader, candidates).gain
+        return leader if gain.is_promising_among(self.sweep_size) else self.start
 
     def _find_leader(self, candidates: Sequence[Candidate]) -> Candidate:
         """Return the trained checkpoint with the highest smoothed score. Ties go to the latest."""

@@ -91,7 +91,7 @@ async def train_cycles(run: RaftRun) -> Cycle | None:
 async def train_updates(run: RaftRun, number: int) -> Cycle:
     """Generate, verify, select and train, for each of a cycle's updates that the time allows."""
     async with run.open_cycle(number) as (cycle, display, rollouts):
-        for update in schedule_updates(cycle, run.folder, run.get_training_deadline):
+        for update in schedule_updates(cycle, run.folder, run.get_update_deadline):
             pending = await rollouts.generate(update)  # syncs the newest weights to the generator first
             rollout = await rollouts.verify(pending)  # verification began with the first sample
             selection = cycle.source.select(rollout.verified, update)

@@ -76,6 +76,8 @@ class RaftRun:
     """The generator ends its engine for each of the trainer's turns."""
     deadline: Deadline | None = None
     """No update is started unless it and the final evaluations are expected to end before this."""
+    pause_at: Deadline | None = None
+    """No update is started unless it is expected to end before this. It ends the trial of a sweep's candidate."""
     cache: VerdictCache = field(default_factory=VerdictCache)
     progress: ProgressListener = field(default_factory=ProgressListener)
     sheet: TimeSheet = field(default_factory=TimeSheet)
@@ -196,6 +198,11 @@ class RaftRun:
         # The time for general skill needs no margin: half of it is for an alternative, which is rarely needed.
         reserved_s = margin * self.closing_seconds + self.forgetting.expect_seconds()
         return Deadline(self.deadline.at - reserved_s)
+
+    def get_update_deadline(self) -> Deadline | None:
+        """Return when the last update must have ended: at the pause, or when training must end."""
+        deadlines = filter(None, (self.pause_at, self.get_training_deadline()))
+        return min(deadlines, key=lambda deadline: deadline.at, default=None)
 
     async def resume(self) -> None:
         """Bring listeners, verdict cache, trainer and generator to the state of the run folder, which may be empty."""

@@ -43,6 +43,8 @@ AtOnce = Annotated[int | None, typer.Option(min=1, help="concurrent requests (8;
 Price = Annotated[str | None, typer.Option(metavar="IN,OUT", help="USD per million tokens, to count the cost")]
 MaxCost = Annotated[float | None, typer.Option(min=0, help="stop after spending this many USD")]
 MaxTokens = Annotated[int | None, typer.Option(min=1, help="stop after this many tokens")]
+Library = Annotated[str | None, typer.Option(help="import name of the Python library (the one that the docs import)")]
+Language = Annotated[str | None, typer.Option(help="the language of the docs, as --config defines it")]
 Quiet = Annotated[bool, typer.Option("--quiet", help="print no progress")]
 _MAX_REASONS_SHOWN = 5
 """`format_reasons` lists this many reasons, and sums up the rest in one line."""
@@ -306,10 +308,8 @@ def generate(
     docs: Annotated[
         list[str] | None, typer.Option(help="file or folder with the docs of a library or language; may be repeated")
     ] = None,
-    library: Annotated[
-        str | None, typer.Option(help="import name of the Python library (the one that the docs import)")
-    ] = None,
-    language: Annotated[str | None, typer.Option(help="the language of the docs, as --config defines it")] = None,
+    library: Library = None,
+    language: Language = None,
     config: VerifierConfig = None,
     python: PythonEnvironment = None,
     backend: Annotated[str, typer.Option(help="deepseek, ollama, openai, anthropic, vllm, or local")] = "deepseek",

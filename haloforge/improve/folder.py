@@ -60,6 +60,8 @@ class ImproveFolder:
         self.record = path / REQUEST_FILE
         self.settings = path / "settings.yaml"
         self.steps = path / "steps.json"
+        self.written_tasks = path / "written.jsonl"
+        """The tasks that a teacher has written from docs. Its replies lie beside them."""
         self.tasks = path / "tasks.jsonl"
         self.snapshot = path / "tasks.sqlite"
         self.train = path / "train.jsonl"

@@ -71,7 +71,11 @@ def measure_after(job: Job, choice: Choice) -> None:
 
 def measure_few_shot(job: Job) -> None:
     """Measure the starting model with solved examples in its prompts, if there are any and time is left."""
-    run_test_s = RunFolder.read(job.folder.run).cycle(0).get("seconds", {}).get("evaluate", 0.0)
+    run = RunFolder.read(job.folder.run)
+    if "baselines" in run.statistics["run"]:
+        return  # a run on a library has done so
+
+    run_test_s = run.cycle(0).get("seconds", {}).get("evaluate", 0.0)
     has_time = job.deadline.seconds_left > (job.steps.get_seconds(Measurement.START.step) or run_test_s)
     if has_time and any(task.reference for task in read_part(job.config, job.folder.train).values()):
         with allow_failure():  # the examples may not fit into the model's context

@@ -34,9 +34,19 @@ class TeacherRequest:
 
 
 @dataclass(frozen=True)
+class DocsRequest:
+    """The docs from which the teacher writes the tasks, as in `data generate --docs`."""
+
+    paths: Sequence[Path]
+    library: str | None = None
+    language: str | None = None
+    limit: int | None = None
+
+
+@dataclass(frozen=True)
 class Request:
     source: Path | str
-    """A project's folder or a source of tasks. The hub's data sets are named by a text."""
+    """A project's folder or a source of tasks, or the first of `docs`. The hub's data sets are named by a text."""
     overrides: Mapping[str, Any] = field(default_factory=dict)
     """The settings of `raft train`, by dotted key."""
     tests: ProjectTests = field(default_factory=ProjectTests)
@@ -45,6 +55,7 @@ class Request:
     database: ShownDatabase | None = None
     """The database that the questions in `source` are about."""
     teacher: TeacherRequest | None = None
+    docs: DocsRequest | None = None
 
     def describe(self) -> dict[str, Any]:
         """Return what was given, and so must not change when a folder is resumed.
@@ -56,6 +67,9 @@ class Request:
             "teacher": self.teacher and self.teacher.model,
             "choice of kinds": list(self.kinds) or None,
         }
+        if self.docs:
+            options["library or language"] = self.docs.library or self.docs.language
+            options["limit of tasks"] = self.docs.limit
         if self.database:
             options["database"] = str(self.database.path)
             options[TABLES_KEY] = list(self.database.tables) or None

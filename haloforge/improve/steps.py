@@ -88,6 +88,14 @@ class Steps:
         self._seconds[name] = round(time.monotonic() - start_time, 1)
         self._save()
 
+    def run_until(self, name: str, work: Callable[[], Any], end: Deadline) -> None:
+        """Like `run`, for work that stores its results as it goes. Being stopped at `end` is then no failure."""
+        try:
+            self.run(name, work, end)
+        except StepFailed:
+            if self.failures.pop(name) != OUT_OF_TIME:
+                raise
+
     def forget(self, name: str) -> None:
         """Make a finished step run again."""
         self._seconds.pop(name, None)

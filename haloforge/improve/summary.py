@@ -19,6 +19,8 @@ from haloforge.improve.request import TABLES_KEY, VALUES_KEY
 from haloforge.improve.steps import EXPORT_STEP
 from haloforge.judge.api.importers import read_prompts
 from haloforge.model.metadata import read_json_object
+from haloforge.page.baselines import describe_baselines, judge_against_prompt
+from haloforge.page.samples import read_samples
 from haloforge.progress.columns import format_columns
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.general_skill import describe_kept_skill, is_check_pending
@@ -47,7 +49,8 @@ def summarise(folder: ImproveFolder, choice: Choice, failures: Mapping[str, str]
         verdict += f" {general}"
         general = ""
 
-    sentences = [describe_training(folder), general]
+    sentences = [*describe_prompts(folder, results.get(Measurement.FEW_SHOT), after)]
+    sentences += [describe_training(folder), general]
     if folder.report.exists() and after:
         sentences.append(f"The answers that were won and lost are in {format_path(folder.report)}.")
     sentences += [f"The step {name!r} failed: {reason.rstrip('.')}." for name, reason in failures.items()]
@@ -89,6 +92,16 @@ def format_table(results: Mapping[Measurement, Result], trained: Collection[str]
 
 def _count_solved_among(result: Result, ids: Collection[str]) -> int:
     return sum(bool(problem["greedy"]) for id_, problem in result["problems"].items() if id_ in ids)
+
+
+def describe_prompts(folder: ImproveFolder, few_shot: Result | None, after: Result | None) -> list[str]:
+    """Set the trained model beside the starting model with the best prompt, and advise that if it is as good."""
+    comparison = compare_greedy(few_shot, after) if few_shot and after else None
+    if comparison:
+        return [judge_against_prompt("examples", comparison)]
+
+    run = RunFolder.read(folder.run)
+    return describe_baselines(run.statistics, read_samples(run)) if "baselines" in run.statistics["run"] else []
 
 
 def describe_general_skill(folder: ImproveFolder, choice: Choice) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import count
@@ -26,7 +26,7 @@ from haloforge.data.sets import offer_sets
 from haloforge.improve import defaults
 from haloforge.improve.folder import ImproveFolder, count_rows
 from haloforge.improve.job import Job
-from haloforge.improve.steps import OUT_OF_TIME, StepFailed
+from haloforge.improve.writing import write_tasks
 from haloforge.jobs.preparation.raft import check_run
 from haloforge.jobs.preparation.split import MIN_VALIDATION, TEST_SHARE, VALIDATION_SHARE
 from haloforge.judge.api.answers import languages_of
@@ -77,10 +77,14 @@ def make_tasks(job: Job) -> None:
     if folder.has_samples:
         return
 
-    source = fetch_if_on_hub(job.request.source)
+    request = job.request
+    if request.docs and request.teacher:
+        source = write_tasks(job, request.docs, request.teacher)
+    else:
+        source = fetch_if_on_hub(request.source)
     checked = folder.tasks
-    if job.request.database:
-        write_sql_tasks(source, job.request.database, folder.tasks, job.config.allow_weak, job.config.columns)
+    if request.database:
+        write_sql_tasks(source, request.database, folder.tasks, job.config.allow_weak, job.config.columns)
         job.config = job.config.model_copy(update={"columns": {}})  # they were the spreadsheet's
     elif is_project(source):
         _mine(job, source)
@@ -129,25 +133,21 @@ def _mine(job: Job, project: Path) -> None:
         packages=tuple(job.config.verifier.python_packages),
     )
 
-    def mine(step: str, limit: int, kinds: Sequence[str], until: Deadline) -> None:
+    def make_work(limit: int, kinds: Sequence[str]) -> Callable[[], None]:
         limit = max(limit, count_rows(file))  # a lower limit would discard tasks
-        job.steps.run(step, partial(_write_mined, project, file, options, limit, kinds), until)
+        return partial(_write_mined, project, file, options, limit, kinds)
 
     kinds = job.request.kinds or defaults.choose_kinds(job.config)
-    mine("make a few tasks", FIRST_TASKS, kinds, job.add_slack())
+    job.steps.run("make a few tasks", make_work(FIRST_TASKS, kinds), job.add_slack())
     if count_rows(file) < FIRST_TASKS and not job.request.kinds and kinds != KIND_NAMES:
         kinds = KIND_NAMES
-        mine(ALL_KINDS_STEP, FIRST_TASKS, kinds, job.add_slack())
+        job.steps.run(ALL_KINDS_STEP, make_work(FIRST_TASKS, kinds), job.add_slack())
     if count_rows(file) < FIRST_TASKS:
         return  # the project has no more
 
     unsplit = {"evaluation.holdout": 0.0, "evaluation.validation_share": 0.0, "raft.prompts_per_update": "auto"}
     check_run(job.config.with_values(unsplit))
-    try:
-        mine(MINING_STEP, max_tasks, kinds, Deadline.after(MINING_SHARE * job.duration_s))
-    except StepFailed:
-        if job.steps.failures.pop(MINING_STEP) != OUT_OF_TIME:
-            raise
+    job.steps.run_until(MINING_STEP, make_work(max_tasks, kinds), Deadline.after(MINING_SHARE * job.duration_s))
 
 
 def _write_mined(project: Path, file: Path, options: Options, limit: int, kinds: Sequence[str]) -> None:

@@ -37,6 +37,8 @@ def ask_teacher(job: Job) -> None:
     teacher = job.request.teacher
     if not teacher or folder.has_run_begun:
         return
+    if job.request.docs:
+        return  # each task that it has written has its solution
 
     with allow_failure():
         search_s = SEARCH_SHARE * job.training_deadline.seconds_left

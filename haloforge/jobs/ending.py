@@ -10,7 +10,7 @@ from typing import Any
 from haloforge.core.launch import Launch, format_command
 from haloforge.page import findings
 from haloforge.page.baselines import describe_baselines
-from haloforge.page.samples import SampleIndex
+from haloforge.page.samples import SampleIndex, read_samples
 from haloforge.page.summary import judge_run
 from haloforge.progress.listeners import LOG_FILE, RESTART_NOTICE
 from haloforge.run.folders.run import TRAINING_FILES, RunFolder
@@ -24,9 +24,7 @@ from haloforge.run.reports.tables import describe_calls
 def format_ending(run: RunFolder, launch: Launch, state: str = "finished") -> list[str]:
     """List the closing lines. `state` is running, finished or stopped, and decides which commands are suggested."""
     statistics = run.statistics
-    samples = SampleIndex(run.files)
-    samples.tasks.read_excerpts(run.files)
-    samples.look_for_changes()
+    samples = read_samples(run)
     config = run.read_config() or {}
     finding = judge_run(statistics, samples)
 

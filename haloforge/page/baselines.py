@@ -20,7 +20,7 @@ from haloforge.run.folders.statistics import (
 )
 from haloforge.run.reports.advice import FEW_HELD_OUT
 from haloforge.run.reports.tables import format_gain
-from haloforge.stats.comparison import compare_outcomes
+from haloforge.stats.comparison import Comparison, compare_outcomes
 from haloforge.stats.outcomes import Outcome, make_outcomes
 
 Outcomes = Mapping[str, Outcome]
@@ -103,19 +103,23 @@ def _compare_with_better(prompts: Mapping[BaselineName, Outcomes], trained: Outc
     # The time limit may have left one prompt a handful of tasks, on which anything can happen.
     telling = [name for name, paired in comparisons.items() if paired.tasks >= FEW_HELD_OUT] or list(comparisons)
     name = min(telling, key=lambda name: comparisons[name].gain.mean)
-    paired = comparisons[name]
+    return [judge_against_prompt(name, comparisons[name])]
+
+
+def judge_against_prompt(name: BaselineName, paired: Comparison[str]) -> str:
+    """Say whether training beats a prompt, and otherwise how to use that. The trained model is the pair's second."""
     rival = f"the starting model {LABELS[name]}"
     figures = f"gain of training {format_gain(paired.gain.mean, paired.interval)}; {paired.describe_test()}"
 
     if paired.is_better:
-        return [f"Training beats the better prompt, {rival}: {figures}."]
+        return f"Training beats the better prompt, {rival}: {figures}."
     if paired.gain.is_significant:
         verdict = "A prompt is better than training"
     elif paired.tasks < FEW_HELD_OUT:
         verdict = "Too few tasks to tell training from a prompt"
     else:
         verdict = "A prompt is as good as training, as far as these tasks show"
-    return [f"{verdict}: against {rival}, {figures}. To use that prompt, {_USAGE[name]}."]
+    return f"{verdict}: against {rival}, {figures}. To use that prompt, {_USAGE[name]}."
 
 
 def _describe_new_tasks(record: BaselineRecord, models: Mapping[str, Outcomes], is_scored: bool) -> list[str]:

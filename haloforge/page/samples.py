@@ -20,7 +20,7 @@ from haloforge.migrations.format import Files
 from haloforge.page.following import FollowedFile, Stamp, read_stamp
 from haloforge.page.tasks import TaskIndex
 from haloforge.page.turns import has_failed_call, list_turns
-from haloforge.run.folders.run import VerdictsName, list_verdicts_files
+from haloforge.run.folders.run import RunFolder, VerdictsName, list_verdicts_files
 from haloforge.run.folders.statistics import Checkpoint
 from haloforge.run.reports.failure_messages import describe_failure
 from haloforge.run.reports.failures import FailureTally
@@ -219,3 +219,11 @@ def _decide_solved(verdict: dict[str, Any], has_checks: bool) -> bool | None:
     if verdict["status"] in (*UNDECIDED, SCORED):
         return None
     return solves(verdict["status"], verdict["metadata"], has_checks)
+
+
+def read_samples(run: RunFolder) -> SampleIndex:
+    """Index what a run folder holds now."""
+    samples = SampleIndex(run.files)
+    samples.tasks.read_excerpts(run.files)
+    samples.look_for_changes()
+    return samples

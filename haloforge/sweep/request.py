@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -44,19 +45,43 @@ def check_candidates(request: Request) -> None:
     configs = {name: request.resolve(name).config for name in request.candidates}
 
     held_out = {}
-    for name, config in configs.items():
-        log.info("checking candidate %s", name)
-        _, prepared = check_run(config, RunFolder.read(request.output / name).statistics["run"]["identity"])
-        if not (prepared.validation and prepared.test_sets):
-            raise BadInput(
-                "a sweep needs validation tasks to choose a winner, and other tasks to test it on; give it more tasks, "
-                "or set evaluation.validation_share and evaluation.holdout above 0"
-            )
-        held_out[name] = [set(tasks) for tasks in (prepared.validation, *prepared.test_sets.values())]
+    with _log_each_message_once():
+        for name, config in configs.items():
+            log.info("checking candidate %s", name)
+            held_out[name] = _list_held_out(config, RunFolder.read(request.output / name))
 
-        first = next(iter(held_out))
+    first, *others = held_out
+    for name in others:
         if held_out[name] != held_out[first]:
             raise BadInput(
                 f"{first} and {name} would hold out different tasks, because a model was trained on some of these "
                 "tasks or validated on them; sweep on tasks that are new to all of the models"
             )
+
+
+def _list_held_out(config: RaftConfig, folder: RunFolder) -> list[set[str]]:
+    """Check a run, and return the ids of its validation set and of each test set. Raises BadInput."""
+    _, prepared = check_run(config, folder.statistics["run"]["identity"])
+    if not (prepared.validation and prepared.test_sets):
+        raise BadInput(
+            "a sweep needs validation tasks to choose a winner, and other tasks to test it on; give it more tasks, "
+            "or set evaluation.validation_share and evaluation.holdout above 0"
+        )
+    return [set(tasks) for tasks in (prepared.validation, *prepared.test_sets.values())]
+
+
+@contextmanager
+def _log_each_message_once() -> Iterator[None]:
+    """The candidates have the same tasks, so most notices would come once for each."""
+    logged: set[str] = set()
+
+    def is_new(record: logging.LogRecord) -> bool:
+        was_logged = record.getMessage() in logged
+        logged.add(record.getMessage())
+        return not was_logged
+
+    log.addFilter(is_new)
+    try:
+        yield
+    finally:
+        log.removeFilter(is_new)

@@ -116,6 +116,7 @@ class FakeImprove:
                 deadline=deadline,
                 references=prepared.references,
                 validation=prepared.validation,
+                baselines=prepared.baselines,
                 general=raft_setup._choose_general_tasks(config, prepared),
             )
 

@@ -23,6 +23,7 @@ from haloforge.evaluation.grading import Grader
 from haloforge.evaluation.sampling import Rollout
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.generators.base import Generator
+from haloforge.generators.episodes import has_episodes
 from haloforge.jobs.preparation.tasks import SCHEMAS_KEY, digest_schemas, make_bad_rows
 from haloforge.jobs.preparation.tools import offer_tools, try_episode
 from haloforge.judge.api.provenance import Changes, Provenance
@@ -138,6 +139,10 @@ class Benchmark:
             stage=stage,
             progress=progress,
         )
+
+    @property
+    def has_episodes(self) -> bool:
+        return has_episodes(self.config, self.tasks.values())
 
     def with_tools(self) -> Benchmark:
         """Return a copy whose tasks have the functions that the model is shown. Raises BadInput or MissingTool."""

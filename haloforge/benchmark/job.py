@@ -172,7 +172,7 @@ def write_result(benchmark: Benchmark, model: str, measured: Measurement) -> dic
         result["command"] = hide_secrets(benchmark.command)
     if measured.costs:
         result["cost"] = figures.summarise_costs(verified, measured.costs, unseen_tasks)
-    if benchmark.config.episodes.has_tools:
+    if benchmark.has_episodes:
         result["episodes"] = summarise_episodes(judged.sample for judged in verified)
     if benchmark.left_out:
         result["left_out"] = benchmark.left_out

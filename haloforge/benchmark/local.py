@@ -78,7 +78,7 @@ def measure_local_model(benchmark: Benchmark, model: str, fresh: bool, quiet: bo
         encode = partial(tokenizer.encode, add_special_tokens=False)
         questions = {id_: end_on_token(question, encode) for id_, question in questions.items()}
     prompts, forms = zip(*questions.values(), strict=True)
-    require_tool_format(config, start.base_dir, prompts[0])
+    require_tool_format(config, start.base_dir, prompts)
     first_prompt = check_lengths(config, start.base_dir, prompts, forms)
     if chat and not has_own_limit and not _keeps_short_limit(stored_form, config):
         config = _allow_chat_tokens(config, start, first_prompt.longest_tokens)
@@ -188,7 +188,7 @@ async def _sample_and_verify(
         with progress.during(Stage("start engine and verifiers")):
             tools = await exit_stack.enter_async_context(start_tools(plan))
             generator, judge = await exit_stack.enter_async_context(start_sampling_actors(cluster, start, plan))
-            episodes = EpisodeGenerator(generator, tools, config, start.base_dir) if tools else None
+            episodes = EpisodeGenerator(generator, tools, config, start.base_dir) if benchmark.has_episodes else None
 
         start_time = time.monotonic()
         cache = exit_stack.enter_context(closing(open_run_cache(plan.config, judge.fingerprints)))

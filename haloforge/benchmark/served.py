@@ -96,7 +96,7 @@ def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh
     if server.form == "completion" and any(task.images for task in benchmark.tasks.values()):
         raise BadInput("tasks with images are asked by chat: leave --form out")
     has_calls = any(turn.calls for task in benchmark.tasks.values() for turn in task.conversation)
-    if server.form == "completion" and (has_calls or benchmark.config.episodes.has_tools):
+    if server.form == "completion" and (has_calls or benchmark.has_episodes):
         raise BadInput("tasks with tools are asked by chat: leave --form out")
 
     benchmark.check(fresh)

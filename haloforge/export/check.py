@@ -21,7 +21,7 @@ from haloforge.export import llama_cpp
 from haloforge.export.full_model import read_dtype
 from haloforge.export.source import ExportSource
 from haloforge.generators.base import Generator
-from haloforge.generators.episodes import open_local_tools
+from haloforge.generators.episodes import is_episode, open_local_tools
 from haloforge.generators.runtimes import LlamaCppGenerator, OnnxGenerator
 from haloforge.generators.token_episodes import EpisodeGenerator
 from haloforge.jobs.preparation.lengths import check_lengths
@@ -77,7 +77,7 @@ async def answer_tasks(source: ExportSource, form: str, written: Path, model: Pa
         open_local_tools(config) if source.has_tools else nullcontext() as tools,
     ):
         async with _open_generator(source, form, written, model) as (generator, at_once), show_progress(False, stage):
-            if tools:
+            if any(is_episode(task, tools) for task in source.tasks.values()):
                 generator = EpisodeGenerator(generator, tools, config, str(model))
             rollout = await evaluate(
                 generator, grader, source.tasks, requests, in_flight=at_once, is_metered=True, stage=stage

@@ -2,7 +2,7 @@
 
 `play_episode` has the rules. The model's side is a `Player`: token_episodes.py has that of a generator that gives
 tokens, and served_episodes.py that of a server. Nothing is stored before the end, so an interrupted episode starts
-again.
+again. Where the calls themselves are the answer, an episode is the first message alone.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager, aclosing, closing, nullcontext
 from typing import Any, NamedTuple, Protocol
 
@@ -18,10 +18,10 @@ from haloforge.config import RaftConfig
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ENVIRONMENT_LOST, TOO_MANY_CALLS, Episode, Task, ToolCall, Turn
+from haloforge.judge.api.answers import looks_like_call, read_json_calls, split_thought, write_calls
 from haloforge.judge.api.importers import parse_calls
 from haloforge.judge.api.tasks import format_messages, get_kind
 from haloforge.judge.api.tools import MALFORMED, Session, ToolResult, ToolRunner, Tools, ToolSettings, report_failure
-from haloforge.model.tool_text import looks_like_call, read_json_calls, split_thought
 
 UNREAD_CALL = ToolCall("unknown", "{}")
 """Stands for a call of which not even the name can be read."""
@@ -63,7 +63,19 @@ class Played(NamedTuple):
     finish_reason: str
 
 
-async def play_episode(player: Player, tools: Tools, task: Task, max_calls: int) -> Played:
+def has_episodes(config: RaftConfig, tasks: Iterable[Task]) -> bool:
+    """Whether a job must read the model's calls: to run them, or because they are the answer."""
+    return config.episodes.has_tools or any(get_kind(task).answers_by_calls for task in tasks)
+
+
+def is_episode(task: Task, tools: Tools | None) -> bool:
+    return tools is not None or get_kind(task).answers_by_calls
+
+
+async def play_episode(player: Player, tools: Tools | None, task: Task, max_calls: int) -> Played:
+    if tools is None or get_kind(task).answers_by_calls:
+        return await _play_first_turn(player)
+
     turns: list[Turn] = []
     results: list[ToolResult] = []
 
@@ -106,6 +118,16 @@ async def play_episode(player: Player, tools: Tools, task: Task, max_calls: int)
     messages = _format_as_trl(turns, results if get_kind(task).is_scored else ())
     episode = Episode(messages, len(results), dict(failures), observation, report.reward, report.attributes)
     return Played(episode, message.text, finish_reason)
+
+
+async def _play_first_turn(player: Player) -> Played:
+    """Return the model's first message as the answer. A malformed call stands in it as one of no function."""
+    message, finish_reason, attempts = await player.take_turn()
+    malformed = sum(bool(attempt.problem) for attempt in attempts)
+    episode = Episode(_format_as_trl([message], ()), len(attempts), {MALFORMED: malformed} if malformed else {})
+
+    calls = write_calls([attempt.call for attempt in attempts])
+    return Played(episode, f"{message.text}\n{calls}".strip(), finish_reason)
 
 
 async def _run_calls(session: Session, attempts: Sequence[Attempt], task: Task) -> list[ToolResult]:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from haloforge.core.records import Sample, SampleRequest
 from haloforge.generators.asking import Asker
 from haloforge.generators.base import NoAnswer, make_sample
+from haloforge.generators.episodes import is_episode
 from haloforge.generators.served_episodes import play_served_episode
 from haloforge.judge.api.tools import Tools
 from haloforge.model.server.replies import CUT_OFF, Reply
@@ -35,7 +36,7 @@ class ServedGenerator:
 
         played = None
         with self.generating:
-            if self._tools:
+            if is_episode(request.task, self._tools):
                 reply, played = await play_served_episode(self._asker, self._tools, request)
             else:
                 reply = await self._asker.ask(request)

@@ -15,16 +15,16 @@ from typing import Any
 from haloforge.core.records import SampleRequest, ToolCall, Turn
 from haloforge.generators.asking import Asker
 from haloforge.generators.episodes import ModelTurn, Played, find_attempts_in_text, play_episode, read_attempt
+from haloforge.judge.api.answers import split_thought
 from haloforge.judge.api.tasks import add_thought, format_messages, make_call_id
 from haloforge.judge.api.tools import Tools
 from haloforge.model.server.replies import CUT_OFF, EMPTY, TOO_LONG, Reply
-from haloforge.model.tool_text import split_thought
 
 _CONTROL_TOKEN_START = re.compile(r"<(?=[|｜]|/?tool_|/?s>|(?:start|end)_of_turn>|\w+\|>)|\[(?=/?(?:INST\]|TOOL_))")
 """Matches where the control tokens of common models begin. The server's own tokenizer is not known."""
 
 
-async def play_served_episode(asker: Asker, tools: Tools, request: SampleRequest) -> tuple[Reply, Played]:
+async def play_served_episode(asker: Asker, tools: Tools | None, request: SampleRequest) -> tuple[Reply, Played]:
     """Return the episode, and its last reply with the tokens and seconds of all. That says if the server failed."""
     player = _ServedPlayer(asker, request)
     played = await play_episode(player, tools, request.task, asker.config.episodes.max_calls)

@@ -13,6 +13,7 @@ from haloforge.generators.base import Generator
 from haloforge.generators.episodes import (
     ModelTurn,
     find_attempts_in_text,
+    is_episode,
     make_unread_attempt,
     play_episode,
     read_attempt,
@@ -27,7 +28,7 @@ from haloforge.model.tool_results import ResultEncoder
 class EpisodeGenerator:
     """A `Generator` whose samples are episodes. The weights must not change while one is under way."""
 
-    def __init__(self, generator: Generator, tools: Tools, config: RaftConfig, model_dir: str) -> None:
+    def __init__(self, generator: Generator, tools: Tools | None, config: RaftConfig, model_dir: str) -> None:
         self.generator = generator
         self.parser = CallParser(model_dir, config.model)
         self.encoder = ResultEncoder(model_dir, config.model)
@@ -35,6 +36,9 @@ class EpisodeGenerator:
         self._tools = tools
 
     async def sample(self, request: SampleRequest) -> Sample:
+        if not is_episode(request.task, self._tools):
+            return await self.generator.sample(request)
+
         player = _TokenPlayer(self, request)
         episode, answer, finish_reason = await play_episode(
             player, self._tools, request.task, self.config.episodes.max_calls

@@ -22,6 +22,7 @@ from haloforge.core.launch import read_launch
 from haloforge.data.grouping import write_question
 from haloforge.evaluation.grading import open_local_grader
 from haloforge.evaluation.verifier_settings import open_run_cache
+from haloforge.generators.episodes import has_episodes
 from haloforge.generators.token_episodes import EpisodeGenerator
 from haloforge.jobs.preparation.general import are_mostly_code, choose_general_tasks, with_builtin_verifier
 from haloforge.jobs.preparation.prepared_run import PreparedRun
@@ -133,6 +134,10 @@ async def set_up_run(
         if general.replay or general.check:
             general_grader = stack.enter_context(open_local_grader(with_builtin_verifier(config)))
 
+        episodes = None
+        if has_episodes(config, prepared.every_task):
+            episodes = EpisodeGenerator(actors.generator, tools, config, start.base_dir)
+
         run = RaftRun(
             config,
             folder,
@@ -154,7 +159,7 @@ async def set_up_run(
             replay=prepared.replay,
             references=prepared.references,
             validation=prepared.validation,
-            episodes=EpisodeGenerator(actors.generator, tools, config, start.base_dir) if tools else None,
+            episodes=episodes,
             general=general,
             general_grader=general_grader,
             baselines=prepared.baselines,

@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 from haloforge.config import ModelBlock
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ToolCall, ToolUse
+from haloforge.judge.api.answers import has_call_markup, split_thought
 from haloforge.model import rendering, vllm_internals
-from haloforge.model.tool_text import has_call_markup, split_thought
 
 
 class Parsers(NamedTuple):

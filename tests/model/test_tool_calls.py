@@ -10,10 +10,10 @@ import pytest
 from haloforge.config import ModelBlock
 from haloforge.core.errors import BadInput
 from haloforge.core.records import ToolCall, ToolUse, Turn
+from haloforge.judge.answers.calls import looks_like_call
 from haloforge.model.rendering import render_prompt
 from haloforge.model.tool_calls import CallParser
 from haloforge.model.tool_results import ResultEncoder
-from haloforge.model.tool_text import looks_like_call
 from tests.support.published_tokenizers import read_trl_template
 from tests.support.tool_models import build_family_tokenizer
 

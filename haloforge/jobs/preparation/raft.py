@@ -249,7 +249,7 @@ def _word_prompt(run: PreparedRun, system_prompt: str | None, initial: InitialTa
 def _check_tasks(prepared: PreparedRun, config: RaftConfig, bad: BadRows, resumed: RunFolder | None) -> PreparedRun:
     """Offer the tasks today's tools, and leave out those that cannot be verified."""
     prepared = prepared.with_groups(partial(offer_tools, config))
-    require_tool_format(config, prepared.start.base_dir, prepared.every_task[0])
+    require_tool_format(config, prepared.start.base_dir, prepared.every_task)
     if resumed and not is_custom(config.verifier.type):
         prepared = replace(prepared, unjudged=_find_unjudged(prepared.every_task, config, resumed))
     return _drop_unverifiable(prepared, config, bad)

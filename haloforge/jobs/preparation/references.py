@@ -13,7 +13,7 @@ from haloforge.config import RaftConfig
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task, Turn
-from haloforge.judge.api.answers import find_fenced_blocks, parse_language, shows_thought
+from haloforge.judge.api.answers import find_fenced_blocks, parse_language, read_turn, shows_thought
 from haloforge.judge.api.importers import (
     add_solution,
     find_source,
@@ -69,6 +69,8 @@ class ReferenceAnswers:
     def render(self, task: Task) -> RenderedReference:
         """Raises BadInput if the chat template cannot render the reference's reasoning or tool calls."""
         text = self.texts[task.id]
+        if get_kind(task).answers_by_calls:
+            return self._render_episode(task, (read_turn(text),))
         if self.tool_turns.get(task.id):
             return self._render_episode(task, (*self.tool_turns[task.id], Turn("assistant", text)))
 
@@ -136,7 +138,9 @@ def collect_references(
     # Fail early if the chat template cannot render reasoning or tool calls.
     reasoning_id = next((id_ for id_, text in texts.items() if shows_thought(text)), None)
     episode_id = next((id_ for id_, turns in tool_turns.items() if turns), None)
-    for id_ in filter(None, (reasoning_id, episode_id)):
+    calling_ids = [id_ for id_ in texts if get_kind(tasks[id_]).answers_by_calls]
+    most_calls_id = max(calling_ids, key=lambda id_: len(read_turn(texts[id_]).calls), default=None)
+    for id_ in filter(None, (reasoning_id, episode_id, most_calls_id)):
         references.render(tasks[id_])
     return references if texts else None
 

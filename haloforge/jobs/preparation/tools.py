@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import aclosing, closing
 
 from haloforge.config import RaftConfig
@@ -12,7 +12,7 @@ from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.escapes import quote_text
 from haloforge.core.records import Episode, Task
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
-from haloforge.generators.episodes import build_tool_settings
+from haloforge.generators.episodes import build_tool_settings, has_episodes
 from haloforge.judge.api.tasks import get_kind
 from haloforge.judge.api.tools import BuiltInTools, ToolRunner, UsersTools, environment_reward
 from haloforge.judge.api.verifiers import choose_unread
@@ -48,6 +48,12 @@ def offer_tools(config: RaftConfig, tasks: Mapping[str, Task]) -> dict[str, Task
     Raises BadInput or MissingTool if a tool cannot be described, or cannot serve a task.
     """
     if not config.episodes.has_tools:
+        for task in tasks.values():
+            if get_kind(task).answers_by_calls and task.reference and not task.tool_use.schemas:
+                raise BadInput(
+                    f'task {quote_text(task.id)} expects calls, but is shown no function; give its row "tools", or '
+                    "name them with --tools"
+                )
         return dict(tasks)
 
     settings = build_tool_settings(config)
@@ -63,10 +69,11 @@ def offer_tools(config: RaftConfig, tasks: Mapping[str, Task]) -> dict[str, Task
     return {id_: task.with_schemas(users_tools.list_schemas(task)) for id_, task in tasks.items()}
 
 
-def require_tool_format(config: RaftConfig, model_dir: str, task: Task) -> None:
-    """Raise BadInput unless the model's chat template can carry an episode on this task."""
-    if not config.episodes.has_tools:
+def require_tool_format(config: RaftConfig, model_dir: str, tasks: Sequence[Task]) -> None:
+    """Raise BadInput unless the model's chat template can carry an episode on these tasks."""
+    if not has_episodes(config, tasks):
         return
+    task = max(tasks, key=lambda task: bool(task.tool_use.schemas))
     parser = CallParser(model_dir, config.model)
     if not shows_schemas(parser.tokenizer, task.tool_use.schemas):
         raise BadInput(

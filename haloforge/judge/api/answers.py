@@ -1,4 +1,4 @@
-"""Reads a model's text: its thought, its code, and the code's language."""
+"""Reads a model's text: its thought, its calls, its code, and the code's language."""
 
 from typing import TYPE_CHECKING
 
@@ -7,6 +7,15 @@ from haloforge.judge.api import import_on_use
 if TYPE_CHECKING:
     from haloforge.judge.answers.assemble import assemble_program, find_entry_points
     from haloforge.judge.answers.assemble.gaps import GAPS, find_function, find_functions
+    from haloforge.judge.answers.calls import (
+        has_call_markup,
+        looks_like_call,
+        read_calls,
+        read_json_calls,
+        read_turn,
+        split_thought,
+        write_calls,
+    )
     from haloforge.judge.answers.detect import languages_of, parse_language
     from haloforge.judge.answers.extract import extract_code
     from haloforge.judge.answers.fences import find_fenced_blocks

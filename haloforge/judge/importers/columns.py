@@ -23,7 +23,7 @@ _MAPPABLE_FIELDS = (
     *(name for name in OWN_FIELDS if name not in ("text", "test_cases", "canonical_solution", "help")),
     "system", "context", "answer", "answers", "metric", "input", "expected_output", "image", "images", "picture_texts",
     "tools", "database", "expected_rows", "show_tables", "show_values", "program", "line_number", "compiler_error",
-    "human_fix", "category", "evaluation_only", "messages", *REPLY_FIELDS,
+    "human_fix", "category", "evaluation_only", "messages", "expected_calls", *REPLY_FIELDS,
 )  # fmt: skip
 _RIVALS_OF_AN_ANSWER = (*ANSWER_FIELDS, *CHECK_FIELDS, "reward_model", "expected_output", "expected_stdout")
 _RIVALS = {

@@ -20,6 +20,7 @@ from haloforge.judge.importers import shapes
 from haloforge.judge.importers.columns import Columns, map_columns
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses import checks, fields, final_answers, images, questions, sql
+from haloforge.judge.importers.guesses.expected_calls import EXPECTED_CALLS, import_expected_calls
 from haloforge.judge.importers.guesses.line_repairs import REPAIR_FIELDS, import_repair
 from haloforge.judge.importers.guesses.plain import drop_table_nulls, make_plain_row
 from haloforge.judge.importers.guesses.projects import hide_project_keys, import_place
@@ -39,7 +40,7 @@ function.
 
 _QUESTION_FIELDS = ("question", "problem", "instruction", "text")
 """The fields that may hold the question if a row for a custom verifier has no `prompt`."""
-_GUESSED_KINDS = (*checks.KINDS_WITH_TESTS, "compile_only", "answers", "project", "sql", "line_repair")
+_GUESSED_KINDS = (*checks.KINDS_WITH_TESTS, "compile_only", "answers", "project", "sql", "line_repair", "calls")
 """The kinds whose rows may be written in several ways. Any other kind gets its fields as they are."""
 _TEXT_SETTINGS = ("language", "entry_point", "compare", "validator_flags", "cflags")
 _LABELS = (EVALUATION_KEY, "category", "library", "docs", shapes.OWN_KEY)
@@ -210,6 +211,9 @@ def _import_checks(row: Row, own: Row, plain: Row, folder: Path, record: FieldRe
     record.keep("tests_kind")
 
     kind = row.get("tests_kind")
+    if kind == "calls" or (EXPECTED_CALLS in row and not kind):
+        kind_fields = import_expected_calls(row, "reference" in own, record)
+        return kind_fields, read_fields + list_kinds()["calls"].keys
     if kind and kind not in _GUESSED_KINDS and kind in list_kind_names():
         keys = list_kinds()[kind].keys
         record.keep(*keys)

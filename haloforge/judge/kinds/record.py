@@ -80,6 +80,8 @@ class Kind:
     """None if the answer is no program that a language's folder joins to tests."""
     is_scored = False
     """Whether its answers do not pass or fail: a reward function scores them in one call, and gets the whole row."""
+    answers_by_calls = False
+    """Whether the answer is the model's first message with its tool calls, as `write_calls` has them. No tool runs."""
     why_not_split = ""
     """Why `trust: split` refuses its tasks, unless its verifier decides that for each."""
     figures: tuple[str, ...] = ("compiled",)

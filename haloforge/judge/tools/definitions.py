@@ -7,11 +7,11 @@ import json
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
 from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import TOOL_PROCESSES, TOOL_RESULT_CHARACTERS, TOOL_TIMEOUT_S, Task
+from haloforge.judge.kinds import get_kind
 from haloforge.judge.tools import built_in
 from haloforge.judge.tools.schemas import describe_tool
 from haloforge.judge.verifiers import custom
@@ -56,6 +56,7 @@ class UsersTools:
         self._settings = settings
         self.functions = [function for name in settings.own_names for function in _find_functions(name)]
         self._factories = _find_factories(settings.environment) if settings.environment else {}
+        self._schemas: dict[tuple[str | None, bool], tuple[str, ...]] = {}
 
     def make_environment(self, name: str | None) -> Any:
         """Return a new instance. TRL reuses its instances, so that what `reset` forgets reaches the next episode."""
@@ -85,20 +86,18 @@ class UsersTools:
 
     def list_schemas(self, task: Task) -> tuple[str, ...]:
         """Return the schemas of all tools of a task, the built-in ones first."""
-        return self._schemas[self.name_environment(task.metadata)]
+        # Where calls are compared and not run, only the schema can tell that an argument equals its default.
+        key = (self.name_environment(task.metadata), get_kind(task).answers_by_calls)
+        if key not in self._schemas:
+            self._schemas[key] = self._describe(*key)
+        return self._schemas[key]
 
-    @cached_property
-    def _schemas(self) -> dict[str | None, tuple[str, ...]]:
-        shared = [built_in.SCHEMAS[name] for name in self._settings.built_in_names]
-        shared += map(describe_tool, self.functions)
-
-        by_environment = {}
-        for name in self._factories or [None]:
-            methods = list_methods(self.make_environment(name)) if self._factories else []
-            schemas = [*shared, *map(describe_tool, methods)]
-            _check_names([schema["function"]["name"] for schema in schemas])
-            by_environment[name] = tuple(json.dumps(schema) for schema in schemas)
-        return by_environment
+    def _describe(self, environment: str | None, with_defaults: bool) -> tuple[str, ...]:
+        methods = list_methods(self.make_environment(environment)) if self._factories else []
+        schemas = [built_in.SCHEMAS[name] for name in self._settings.built_in_names]
+        schemas += [describe_tool(function, with_defaults) for function in (*self.functions, *methods)]
+        _check_names([schema["function"]["name"] for schema in schemas])
+        return tuple(json.dumps(schema) for schema in schemas)
 
 
 def list_methods(environment: Any) -> list[Function]:

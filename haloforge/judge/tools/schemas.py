@@ -28,8 +28,12 @@ _CHOICES = re.compile(r"\(choices:\s*(.*?)\)\s*$", re.I)
 """In transformers' docstrings, this ends the description of a parameter that has only some values."""
 
 
-def describe_tool(function: Callable[..., Any]) -> Schema:
-    """Return the function's schema in OpenAI's form. Raises BadInput or MissingTool."""
+def describe_tool(function: Callable[..., Any], with_defaults: bool = False) -> Schema:
+    """Return the function's schema in OpenAI's form. Raises BadInput or MissingTool.
+
+    Args:
+        with_defaults: add the parameters' defaults, which transformers leaves out.
+    """
     try:
         from transformers.utils.chat_template_utils import parse_google_format_docstring
     except ImportError as e:
@@ -54,6 +58,8 @@ def describe_tool(function: Callable[..., Any]) -> Schema:
     properties = {}
     for name, schema in typed["properties"].items():
         properties[name] = _describe_parameter(parameters, name, schema, texts.get(name))
+        if with_defaults and schema.get("default") is not None:
+            properties[name]["default"] = schema["default"]
     arguments = {"type": "object", "properties": properties}
     arguments |= {key: typed[key] for key in ("required", "additionalProperties", "$defs") if typed.get(key)}
 

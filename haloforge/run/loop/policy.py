@@ -115,6 +115,7 @@ class SamplingPolicy:
         self.staleness = staleness
         self._number_in_stage = tasks.count_in_stage(cycle)
         self._schedule = schedule
+        self._has_episodes = tasks.have_episodes
         self._needs_whole_groups = tasks.objective.has_advantages or tasks.are_scored
         """Advantages and reward functions both compare a prompt's samples, so none of them may pause."""
 
@@ -163,7 +164,7 @@ class SamplingPolicy:
     def _limit_budget(self, tokens: float) -> int | None:
         """Return the tokens after which an answer pauses, or None."""
         budget = max(MIN_BUDGET, round(tokens))
-        can_pause = self._config.raft.adaptive and not self._needs_whole_groups and not self._config.episodes.has_tools
+        can_pause = self._config.raft.adaptive and not self._needs_whole_groups and not self._has_episodes
         return budget if can_pause and budget < self._config.generation.max_new_tokens else None
 
     def _log_changes(self, before: Decisions, now: Decisions) -> None:
@@ -184,7 +185,7 @@ class SamplingPolicy:
         counts = Counter[str]()
         for recent in self._recent:
             counts.update(recent["observed"])
-        if counts["thinking"] or self._config.episodes.has_tools:  # a thought or a call may have draft code blocks
+        if counts["thinking"] or self._has_episodes:  # a thought or a call may have draft code blocks
             return ()
 
         may_decide = self._config.raft.adaptive and not self._config.generation.stop

@@ -11,6 +11,7 @@ from math import ceil
 from haloforge.config import RaftConfig
 from haloforge.core.records import Sample, SampleRequest, Task, TrainingExample
 from haloforge.engine.seeds import derive_seed
+from haloforge.generators.episodes import has_episodes
 from haloforge.judge.api.tasks import get_form, get_kind
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.objectives import Objective, find_objective
@@ -30,6 +31,10 @@ class TrainingTasks:
     def are_scored(self) -> bool:
         """Whether a reward function scores the samples."""
         return any(get_kind(task).is_scored for task in self.by_id.values())
+
+    @cached_property
+    def have_episodes(self) -> bool:
+        return has_episodes(self.config, self.by_id.values())
 
     def choose(self, cycle: int) -> list[str]:
         """The ids of the cycle's tasks: all, or the next `raft.prompts_per_cycle` of a random order."""

@@ -12,6 +12,7 @@ from typing import Literal
 from haloforge.core.errors import BadInput
 from haloforge.core.gaps import GAP_KIND
 from haloforge.core.records import Form, Task, ToolUse
+from haloforge.judge.answers.calls import read_turn
 from haloforge.judge.importers.conversations.formats import (
     QUESTION_FIELDS_BY_ANSWER,
     SYSTEM_FIELDS,
@@ -21,12 +22,14 @@ from haloforge.judge.importers.conversations.formats import (
 )
 from haloforge.judge.importers.conversations.quality import list_quality_labels
 from haloforge.judge.importers.field_use import FieldRecord
+from haloforge.judge.importers.guesses.expected_calls import EXPECTED_CALLS
 from haloforge.judge.importers.guesses.fields import read_first_field
 from haloforge.judge.importers.guesses.messages import CONVERSATION_FIELDS, is_conversation, split_tool_turns
 from haloforge.judge.importers.guesses.questions import add_context, read_context
 from haloforge.judge.importers.guesses.sql import is_sql_row
 from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS, parse_schemas
 from haloforge.judge.importers.shapes import find_set_format
+from haloforge.judge.importers.shapes.bfcl import is_bfcl_row
 from haloforge.judge.importers.sources.files import parse_structure
 from haloforge.judge.importers.task_files import add_solution, import_task
 from haloforge.judge.importers.task_rows import ImportOptions
@@ -96,6 +99,9 @@ def parse_sft_row(
         task = _import_task(row, Path(), hidden, record)
         yield SftRow(task.text, get_kind(task).write_reference(task) or "", task.before, get_form(task), task.tool_use)
         return
+    if EXPECTED_CALLS in row or is_bfcl_row(row):
+        yield from _list_expected_calls(_import_task(row, Path(), hidden, record), left_out, record)
+        return
     schemas = parse_schemas(row)
     if is_task(row):
         row = _read_task(row, hidden, record)
@@ -127,6 +133,15 @@ def parse_sft_row(
     else:
         for answer in _list_answers(messages, " and ".join(used_fields), train_on, left_out):
             yield _add_prefill(answer.with_schemas(schemas) if schemas else answer, row, record)
+
+
+def _list_expected_calls(task: Task, left_out: Counter[str], record: FieldRecord) -> Iterator[SftRow]:
+    if not task.reference:
+        left_out['a task that expects no call, and has no "reference" to reply with'] += 1
+        return
+    record.note("completion", EXPECTED_CALLS)
+    answer = read_turn(task.reference)
+    yield SftRow(task.text, answer.text, task.before, tool_use=task.tool_use, calls=answer.calls)
 
 
 def _add_context(context: str, messages: tuple[Message, ...], to_first: bool) -> tuple[Message, ...]:

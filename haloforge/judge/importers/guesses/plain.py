@@ -55,7 +55,7 @@ def drop_table_nulls(row: dict[str, Any]) -> dict[str, Any]:
 
 
 def _drop_fillers(value: Any) -> Any:
-    """Remove null fields at any depth, except inside inputs and outputs, where null is a real value."""
+    """Remove null fields at any depth, except inside inputs, outputs and expected calls, where null is a real value."""
     if isinstance(value, list):
         return [_drop_fillers(member) for member in value]
     if not isinstance(value, dict):
@@ -68,7 +68,7 @@ def _drop_fillers(value: Any) -> Any:
         is_expected_result = name == "output" and may_return_none
         if _is_null(member) and not is_expected_result:
             continue
-        is_test_data = name in _INPUT_FIELDS or name in _OUTPUT_FIELDS
+        is_test_data = name in (*_INPUT_FIELDS, *_OUTPUT_FIELDS, "expected_calls")
         kept[name] = member if is_test_data else _drop_fillers(member)
     return kept
 

@@ -21,7 +21,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.launch import suggest_upload
 from haloforge.judge.importers.folders import layouts
 from haloforge.judge.importers.folders.folder_files import drop_aliases, list_files, refuse_gaps, sort_paths, walk_files
-from haloforge.judge.importers.sources import data_sets
+from haloforge.judge.importers.sources import bfcl, data_sets
 from haloforge.judge.importers.sources.files import (
     OnBad,
     PlacedRow,
@@ -248,7 +248,9 @@ def _read_shard(shard: Path, name: str, what: str, on_bad: OnBad) -> Iterator[Pl
 
 
 def _read_file(file: Path, what: str, on_bad: OnBad) -> Iterator[PlacedRow]:
-    return _read_arrow(file, on_bad) if file.suffix == _ARROW else read_rows(file, what, on_bad)
+    if file.suffix == _ARROW:
+        return _read_arrow(file, on_bad)
+    return bfcl.add_answers(file, read_rows(file, what, on_bad))
 
 
 def _read_arrow(path: Path, on_bad: OnBad) -> Iterator[PlacedRow]:

@@ -1,15 +1,19 @@
-"""Finds the calls that a parser has left in a turn's text. The rules are the same for every family and every server.
+"""Finds the calls in a turn's text. The rules are the same for every family and every server.
 
-Qwen2.5-Coder, for one, writes its calls as fenced JSON, which no server takes for a call.
+A parser leaves some there: Qwen2.5-Coder, for one, writes its calls as fenced JSON, which no server takes for a call.
+And a verifier gets every answer as a text, in which the calls that a parser has read stand as `write_calls` has them.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Any
 
+from haloforge.core.records import ToolCall, Turn
+
+_CALL_START = "<tool_call>"
 _THOUGHT = re.compile(r"\s*<think>(.*?)</think>", re.S)
 _WRAPPING = re.compile(r"(?:[\s,;]|`{3,}\w*|`|</?\|?\w+\|?>|\[TOOL_CALLS\])*")
 """Matches what may stand before, between and after calls in JSON: fences, tags and separators."""
@@ -34,6 +38,45 @@ def split_thought(text: str) -> tuple[str, str]:
     """Return the thought that a turn begins with and closes, and the rest."""
     match = _THOUGHT.match(text)
     return (match[1], text[match.end() :]) if match else ("", text)
+
+
+def write_calls(calls: Sequence[ToolCall]) -> str:
+    """Write calls as a text, between the tags that most chat templates use."""
+    objects = ({"name": call.name, "arguments": json.loads(call.arguments)} for call in calls)
+    return "\n".join(f"{_CALL_START}\n{json.dumps(call, ensure_ascii=False)}\n</tool_call>" for call in objects)
+
+
+def read_calls(text: str, tool_names: Collection[str]) -> tuple[ToolCall, ...]:
+    """Return the calls of a text that is only JSON calls, or that ends with calls between tags.
+
+    Raises:
+        ValueError: something else in it looks like a call.
+    """
+    written = read_json_calls(text, tool_names)
+    if not written:
+        prose, tag, rest = text.partition(_CALL_START)
+        written = read_json_calls(rest, tool_names)
+        if (tag and not written) or looks_like_call(prose, tool_names):
+            raise ValueError("it is not in the form that the instructions show")
+    return tuple(ToolCall(call["name"], _read_arguments(call)) for call in written)
+
+
+def read_turn(text: str) -> Turn:
+    """Return the message that a reference stands for: its words, and the calls between tags that follow them."""
+    prose, tag, rest = text.partition(_CALL_START)
+    return Turn("assistant", prose.strip(), read_calls(tag + rest, ()))
+
+
+def _read_arguments(call: dict[str, Any]) -> str:
+    """Return the arguments as JSON. OpenAI's form has them as such a text already. Raises ValueError."""
+    arguments = call.get("arguments") or call.get("parameters") or {}
+    try:
+        arguments = json.loads(arguments) if isinstance(arguments, str) else arguments
+    except (ValueError, RecursionError):
+        arguments = None
+    if not isinstance(arguments, dict):
+        raise ValueError("its arguments are no JSON object")
+    return json.dumps(arguments, ensure_ascii=False)
 
 
 def read_json_calls(text: str, tool_names: Collection[str]) -> list[dict[str, Any]]:
@@ -70,6 +113,9 @@ def has_call_markup(text: str) -> bool:
 
 def looks_like_call(text: str, tool_names: Collection[str]) -> bool:
     """Whether a text has a family's marks of a call, or calls one of the tools in JSON, in Python or as in ReAct."""
+    if not tool_names:
+        return has_call_markup(text)
+
     name = f"(?:functions\\.)?(?:{'|'.join(map(re.escape, tool_names))})"
     prose = _drop_programs(text)
 

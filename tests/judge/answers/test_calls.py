@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from haloforge.model.tool_text import looks_like_call, read_json_calls
+from haloforge.judge.answers.calls import looks_like_call, read_json_calls
 
 NAMES = ["count", "python"]
 CALL = {"name": "count", "arguments": {"article": "```\n<b>"}}

@@ -25,7 +25,15 @@ from haloforge.core.records import Task, ToolCall
 from haloforge.generators.episodes import build_tool_settings
 from haloforge.judge.api.provenance import Access, Relay, announce
 from haloforge.judge.api.tasks import get_kind
-from haloforge.judge.api.tools import EnvironmentReport, Session, ToolResult, ToolRunner, ToolSettings
+from haloforge.judge.api.tools import (
+    EnvironmentReport,
+    Session,
+    ToolResult,
+    ToolRunner,
+    Tools,
+    ToolSettings,
+    add_servers,
+)
 from haloforge.judge.api.verifiers import CustomCode, install_code
 
 
@@ -128,13 +136,14 @@ class _RemoteSession:
 
 
 @asynccontextmanager
-async def start_tools(plan: ClusterPlan) -> AsyncIterator[ToolPool | None]:
+async def start_tools(plan: ClusterPlan) -> AsyncIterator[Tools | None]:
     """Yield the job's tools, or None if it has none. After an error, their processes end with their actors."""
     if not plan.config.episodes.has_tools:
         yield None
         return
 
     pool = ToolPool(plan)
-    yield pool
+    with add_servers(pool, build_tool_settings(plan.config)) as tools:
+        yield tools
     for actor in pool.actors.values():
         await await_result(actor.close.options(name="close tools").remote(), "the tools' actor", CALL_TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""The MCP tools and their descriptions. This is the only module that imports the MCP SDK.
+"""The MCP tools and their descriptions. This is the only module that imports the MCP SDK's server.
 
 A model reads each tool's docstring and parameters in every conversation, so keep them short.
 """

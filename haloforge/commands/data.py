@@ -308,6 +308,9 @@ def generate(
     docs: Annotated[
         list[str] | None, typer.Option(help="file or folder with the docs of a library or language; may be repeated")
     ] = None,
+    tools: Annotated[
+        list[str] | None, typer.Option(help="functions to write requests for: file.py, schemas.json or mcp.json")
+    ] = None,
     library: Library = None,
     language: Language = None,
     config: VerifierConfig = None,
@@ -317,9 +320,9 @@ def generate(
     url: Url = None,
     output: Annotated[str | None, typer.Option(help="file to write (data/NAME_generated.jsonl)")] = None,
     limit: Annotated[
-        int | None, typer.Option(min=1, help="ask for N tasks (all of a topic; docs: 750 or more)")
+        int | None, typer.Option(min=1, help="ask for N tasks (all of a topic; docs: 750 or more; tools: 300 or more)")
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="say what --docs would send, and send nothing")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="say what --docs or --tools would send, and stop")] = False,
     at_once: AtOnce = None,
     price: Price = None,
     max_cost: MaxCost = None,
@@ -327,7 +330,7 @@ def generate(
     quiet: Quiet = False,
     debug: Debug = False,
 ) -> None:
-    """Let a language model write tasks on a topic or from docs, and keep those whose solution passes their tests.
+    """Let a language model write tasks on a topic, from docs or for your tools, and keep those that pass the checks.
 
     The same command resumes an incomplete file.
     """
@@ -337,6 +340,7 @@ def generate(
     from haloforge.data.generating.from_docs.plan import plan_from_docs
     from haloforge.data.generating.from_docs.summary import describe_outcome, describe_plan
     from haloforge.data.generating.from_docs.wishes import choose_request_size
+    from haloforge.data.generating.from_tools.job import generate_from_tools, plan_from_tools
     from haloforge.data.generating.teacher import find_teacher
     from haloforge.data.generating.topics import find_topic
     from haloforge.judge.api.verdicts import Judge
@@ -345,11 +349,30 @@ def generate(
         if list_:
             show(*(f"{name:<16} {spec.description}: {', '.join(spec.categories)}" for name, spec in TOPICS.items()))
             return
-        if bool(topic) == bool(docs):
-            raise BadInput("name either a topic with --topic (--list shows them), or your docs with --docs")
+        if sum(map(bool, (topic, docs, tools))) != 1:
+            raise BadInput(
+                "name either a topic with --topic (--list shows them), or your docs with --docs, or your functions "
+                "with --tools"
+            )
+        if not docs and (library or language or config or python):
+            raise BadInput("--library, --language, --config and --python go with --docs")
+        if topic and dry_run:
+            raise BadInput("--dry-run goes with --docs or --tools, and not with a topic")
+        budget = TokenBudget(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens)
+
+        if tools:
+            teacher = find_teacher(backend, model, url, stop=())
+            tools_plan = plan_from_tools(tools, limit, choose_request_size(backend).tasks)
+            show(*tools_plan.describe(f"{teacher.model} at {teacher.location}"))
+            if dry_run:
+                return
+
+            file = paths.resolve_output(output or "data/calls_generated.jsonl")
+            requests = generate_from_tools(tools_plan, teacher, file, budget, at_once, quiet)
+            show(*requests.describe(file), f"used: {budget}")
+            raise typer.Exit(EXIT_DONE if requests.tally.kept else EXIT_FAILURES)
 
         if docs:
-            budget = TokenBudget(price=parse_price(price), max_cost=max_cost, max_tokens=max_tokens)
             teacher = find_teacher(backend, model, url, stop=())
             verifier, arguments = choose_verifier(config, settings={"python": python} if python else {})
             size = choose_request_size(backend)
@@ -362,12 +385,8 @@ def generate(
             with closing(Judge(verifier, arguments)) as judge:
                 written = generate_from_docs(plan, teacher, judge, file, budget, at_once, quiet)
             show(*describe_outcome(written, plan, file), f"used: {budget}")
-            raise typer.Exit(EXIT_DONE if written.kept else EXIT_FAILURES)
+            raise typer.Exit(EXIT_DONE if written.tally.kept else EXIT_FAILURES)
 
-        if library or language or config or python or dry_run:
-            raise BadInput(
-                "--library, --language, --config, --python and --dry-run go with --docs, and not with a topic"
-            )
         spec = find_topic(str(topic))
         generator = TrainingDataGenerator(
             find_teacher(backend, model, url, stop=()),

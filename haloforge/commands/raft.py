@@ -48,7 +48,8 @@ Verifier = Annotated[
     ),
 ]
 Tools = Annotated[
-    list[str] | None, typer.Option(help="a tool that the model may call: python, sql, run, or your file.py; repeatable")
+    list[str] | None,
+    typer.Option(help="the model's tools: python, sql, run, your file.py, schemas.json or mcp.json; repeatable"),
 ]
 Environment = Annotated[str | None, typer.Option(help="your environment, as for TRL: file.py:Name")]
 Docs = Annotated[

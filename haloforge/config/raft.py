@@ -340,7 +340,9 @@ class EpisodesBlock(Block):
 
     tools: list[str] = Field(default_factory=list)
     """Built-in tools (python, sql, run), and functions of yours as TRL's `tools` takes them: file.py, file.py:name or
-    package.module:name. Yours are not sandboxed."""
+    package.module:name. Yours are not sandboxed. A JSON file has function schemas, or the servers of an mcp.json."""
+    allowed_tools: list[str] = Field(default_factory=list)
+    """The tools of MCP servers that may run although they are not marked as read-only."""
     environment: str | None = None
     """A class of yours as TRL's `environment_factory` takes it: file.py:Name. Its public methods are tools."""
     max_calls: Positive = 8
@@ -352,7 +354,7 @@ class EpisodesBlock(Block):
     processes: Positive = TOOL_PROCESSES
     """The most processes for your tools on each node. Each runs one call, or holds one episode's environment."""
 
-    @field_validator("tools", mode="before")
+    @field_validator("tools", "allowed_tools", mode="before")
     @classmethod
     def _take_one_name(cls, tools: Any) -> Any:
         return [tools] if isinstance(tools, str) else tools

@@ -169,7 +169,8 @@ def read_layer(file: Path) -> ConfigLayer:
 
 
 CODE_KEYS = ("verifier.type", "verifier.class", "episodes.tools", "episodes.environment")
-"""The settings that may name a Python file."""
+"""The settings that may name a Python file, or for tools a JSON file."""
+_FILE_SUFFIXES = (".py", ".json")
 
 
 def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
@@ -191,9 +192,9 @@ def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:
             return [locate(key, name) for name in value]
         if key not in CODE_KEYS or not isinstance(value, str):
             return value
-        file_name = value if value.endswith(".py") else value.rpartition(":")[0]
+        file_name = value if value.endswith(_FILE_SUFFIXES) else value.rpartition(":")[0]
         is_beside_config = (
-            file_name.endswith(".py") and not Path(file_name).is_absolute() and (folder / file_name).is_file()
+            file_name.endswith(_FILE_SUFFIXES) and not Path(file_name).is_absolute() and (folder / file_name).is_file()
         )
         if not is_beside_config:
             return value

@@ -10,8 +10,8 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
-from contextlib import AbstractContextManager, aclosing, closing, nullcontext
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import aclosing, closing, contextmanager
 from typing import Any, NamedTuple, Protocol
 
 from haloforge.config import RaftConfig
@@ -21,7 +21,16 @@ from haloforge.core.records import ENVIRONMENT_LOST, TOO_MANY_CALLS, Episode, Ta
 from haloforge.judge.api.answers import looks_like_call, read_json_calls, split_thought, write_calls
 from haloforge.judge.api.importers import parse_calls
 from haloforge.judge.api.tasks import format_messages, get_kind
-from haloforge.judge.api.tools import MALFORMED, Session, ToolResult, ToolRunner, Tools, ToolSettings, report_failure
+from haloforge.judge.api.tools import (
+    MALFORMED,
+    Session,
+    ToolResult,
+    ToolRunner,
+    Tools,
+    ToolSettings,
+    add_servers,
+    report_failure,
+)
 
 UNREAD_CALL = ToolCall("unknown", "{}")
 """Stands for a call of which not even the name can be read."""
@@ -202,10 +211,23 @@ def build_tool_settings(config: RaftConfig) -> ToolSettings:
         **config.model_dump(include={"languages"}),
     }  # without verifier.mounts, which may hold tests
     return ToolSettings(
-        block.tools, block.environment, block.timeout_s, block.max_result_characters, block.processes, limits
+        tools=block.tools,
+        environment=block.environment,
+        timeout_s=block.timeout_s,
+        max_result_characters=block.max_result_characters,
+        processes=block.processes,
+        limits=limits,
+        allowed=block.allowed_tools,
     )
 
 
-def open_local_tools(config: RaftConfig) -> AbstractContextManager[Tools | None]:
-    """Return a context with the config's tools, which run on this machine without Ray. None: it names no tools."""
-    return closing(ToolRunner(build_tool_settings(config))) if config.episodes.has_tools else nullcontext()
+@contextmanager
+def open_local_tools(config: RaftConfig) -> Iterator[Tools | None]:
+    """Yield the config's tools, which run on this machine without Ray. None: it names no tools."""
+    if not config.episodes.has_tools:
+        yield None
+        return
+
+    settings = build_tool_settings(config)
+    with closing(ToolRunner(settings)) as runner, add_servers(runner, settings) as tools:
+        yield tools

@@ -46,7 +46,9 @@ class ServedGenerator:
             raise NoAnswer(reply.problem)
 
         sample = make_sample(request, reply.text, "length" if reply.error == CUT_OFF else "stop")
-        return replace(sample, finish_reason=played.finish_reason, episode=played.episode) if played else sample
+        if played is None:
+            return sample
+        return replace(sample, text=played.answer, finish_reason=played.finish_reason, episode=played.episode)
 
     async def _load_model(self) -> None:
         """Many servers load a model on its first request, whose seconds would then count as an answer's."""

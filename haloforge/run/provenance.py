@@ -21,7 +21,7 @@ from haloforge.judge.api.provenance import (
     stamp_python_libraries,
 )
 from haloforge.judge.api.tasks import format_placeless_row, get_kind
-from haloforge.judge.api.tools import built_in
+from haloforge.judge.api.tools import ToolSettings
 
 
 def describe_measurement(
@@ -73,8 +73,10 @@ def _describe_tools(config: RaftConfig) -> dict[str, Any]:
     if not episodes.has_tools:
         return {}
 
-    built_in_names = [name for name in episodes.tools if name in built_in.SCHEMAS]
-    own_names = [name for name in (*episodes.tools, episodes.environment) if name and name not in built_in_names]
+    # Of a JSON file only the schemas count, with the prompts. An mcp.json has keys, which may change freely.
+    named = ToolSettings(episodes.tools)
+    built_in_names = named.built_in_names
+    own_names = [name for name in (*named.own_names, episodes.environment) if name]
     tools = {
         **episodes.model_dump(include={"max_calls", "max_result_characters", "timeout_s"}),
         "built_in": built_in_names,

@@ -10,10 +10,12 @@ import pytest
 
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
-from haloforge.core.records import ENVIRONMENT_LOST, TOO_MANY_CALLS, Sample, SampleRequest
+from haloforge.core.records import ENVIRONMENT_LOST, TOO_MANY_CALLS, Answer, Sample, SampleRequest
 from haloforge.evaluation.rows import make_sample_row, parse_sample_row
 from haloforge.generators.token_episodes import EpisodeGenerator
+from haloforge.jobs.preparation.references import ReferenceAnswers
 from haloforge.judge.importers.task_files import parse_prompt
+from haloforge.judge.kinds.calls.verifier import CallsVerifier
 from haloforge.judge.tools.results import ToolResult
 from haloforge.judge.tools.worker import EnvironmentReport
 from haloforge.model.rendering import load_tokenizer, render_task
@@ -264,3 +266,20 @@ def test_an_interrupted_episode_starts_again_and_a_finished_one_is_not_repeated(
     assert interrupted <= resumed.generator.turn_adapters.keys()
     assert stored.isdisjoint(resumed.generator.turn_adapters)
     assert results(tmp_path / "cut") == results(tmp_path / "whole")
+
+
+@pytest.mark.parametrize(
+    ("turn", "is_right"), [(CALL_TEXT, True), (FENCED_CALL, True), (f"Say {FENCED_CALL} to it.", False), ("17", False)]
+)
+def test_where_calls_are_expected_the_first_turn_is_the_answer_in_the_references_tokens(model, turn, is_right):
+    task = parse_prompt({"id": "a", "prompt": [QUESTION], "expected_calls": CALL["tool_calls"], "tools": [SCHEMA]})
+    engine = FakeEngine(model, lambda *_: turn)
+    sample = asyncio.run(
+        EpisodeGenerator(engine, None, RaftConfig(), model).sample(SampleRequest("a/0", task, 0, 0, 0, 1.0, 900))
+    )
+
+    assert len(engine.requests) == 1
+    assert CallsVerifier().judge(Answer(sample.text, task)).success == is_right
+    reference = ReferenceAnswers({"a": task.reference}, RaftConfig(), model).render(task)
+    assert tuple(reference.prompt_ids) == sample.prompt_token_ids
+    assert (engine.tokenizer.decode(reference.answer_ids) == engine.tokenizer.decode(sample.token_ids)) == is_right

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.chat_service import service  # noqa: F401
 from tests.support.fake_improve import FakeImprove
 
 

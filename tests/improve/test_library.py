@@ -11,7 +11,6 @@ from typer.testing import CliRunner
 
 from haloforge.data.generating.from_docs import wishes
 from haloforge.improve.folder import ImproveFolder
-from tests.support.chat_service import serve_chat
 from tests.support.cli import app
 from tests.support.fake_improve import write_tasks
 from tests.support.own_library import make_project
@@ -28,12 +27,6 @@ def place(tmp_path, home, monkeypatch):
     monkeypatch.setattr(wishes, "DEFAULT_TASK_COUNT", 0)
     Path("awk.yaml").write_text('languages: {awk: {file: main.awk, run: "awk -f {file}"}}')
     Path("manual.md").write_text("".join(f"# Part{number}\n\n`print` prints {number}.\n\n" for number in range(20)))
-
-
-@pytest.fixture
-def service(monkeypatch):
-    with serve_chat(monkeypatch) as service:
-        yield service
 
 
 def improve(fake, *options, exit_code=0):

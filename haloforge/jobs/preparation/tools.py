@@ -14,7 +14,7 @@ from haloforge.core.records import Episode, Task
 from haloforge.evaluation.verifier_settings import build_verifier_arguments
 from haloforge.generators.episodes import build_tool_settings, has_episodes
 from haloforge.judge.api.tasks import get_kind
-from haloforge.judge.api.tools import BuiltInTools, ToolRunner, UsersTools, environment_reward
+from haloforge.judge.api.tools import BuiltInTools, ToolRunner, UsersTools, environment_reward, require_runnable
 from haloforge.judge.api.verifiers import choose_unread
 from haloforge.model.rendering import shows_schemas
 from haloforge.model.tool_calls import CallParser
@@ -57,6 +57,10 @@ def offer_tools(config: RaftConfig, tasks: Mapping[str, Task]) -> dict[str, Task
         return dict(tasks)
 
     settings = build_tool_settings(config)
+    running_task = next((task for task in tasks.values() if not get_kind(task).answers_by_calls), None)
+    if running_task:
+        require_runnable(settings, running_task)
+
     users_tools = UsersTools(settings)
     with closing(BuiltInTools(settings.limits)) as built_in:
         for task in tasks.values():

@@ -12,7 +12,7 @@ from typing import Any
 from haloforge.core.errors import BadInput
 from haloforge.core.records import TOOL_PROCESSES, TOOL_RESULT_CHARACTERS, TOOL_TIMEOUT_S, Task
 from haloforge.judge.kinds import get_kind
-from haloforge.judge.tools import built_in
+from haloforge.judge.tools import built_in, served_tools
 from haloforge.judge.tools.schemas import describe_tool
 from haloforge.judge.verifiers import custom
 from haloforge.judge.verifiers.base import explain_error
@@ -33,6 +33,8 @@ class ToolSettings:
     processes: int = TOOL_PROCESSES
     limits: Mapping[str, Any] = field(default_factory=dict)
     """See `BuiltInTools`."""
+    allowed: Sequence[str] = ()
+    """The tools of MCP servers that may run although they are not read-only."""
 
     @property
     def built_in_names(self) -> list[str]:
@@ -40,7 +42,13 @@ class ToolSettings:
 
     @property
     def own_names(self) -> list[str]:
-        return [name for name in self.tools if name not in built_in.SCHEMAS]
+        """The names of the user's Python code."""
+        return [name for name in self.tools if name not in (*built_in.SCHEMAS, *self.file_names)]
+
+    @property
+    def file_names(self) -> list[str]:
+        """The files of schemas, and of MCP servers."""
+        return [name for name in self.tools if name.lower().endswith(".json")]
 
     def collect_code(self) -> dict[str, custom.CustomCode]:
         """Collect the user's source files, which every node with tools needs."""
@@ -96,6 +104,7 @@ class UsersTools:
         methods = list_methods(self.make_environment(environment)) if self._factories else []
         schemas = [built_in.SCHEMAS[name] for name in self._settings.built_in_names]
         schemas += [describe_tool(function, with_defaults) for function in (*self.functions, *methods)]
+        schemas += [tool.schema for tool in served_tools.list_tools(self._settings.file_names)]
         _check_names([schema["function"]["name"] for schema in schemas])
         return tuple(json.dumps(schema) for schema in schemas)
 
@@ -121,8 +130,8 @@ def _split_name(named: str) -> tuple[str, str]:
     place, _, name = named.rpartition(":")
     if not place or not name.isidentifier():
         raise BadInput(
-            f"there is no tool or environment {named!r}; expected file.py, file.py:name, package.module:name, or a "
-            f"built-in tool: {', '.join(built_in.SCHEMAS)}"
+            f"there is no tool or environment {named!r}; expected file.py, file.py:name, package.module:name, "
+            f"file.json, or a built-in tool: {', '.join(built_in.SCHEMAS)}"
         )
     return place, name
 

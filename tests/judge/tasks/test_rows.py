@@ -31,6 +31,7 @@ ROWS = {
     "gym": {"question": "Solve.", "answer": None, "metadata": {"source_dataset": "countdown", "target": 3}},
     "project": {"prompt": "Go.", "tests_kind": "project", "place": PLACE, "language": "python"},
     "repair": {"prompt": "Fix.", "tests_kind": "line_repair", "language": "c", "program": "int a", "line_number": 1},
+    "calls": {"prompt": "Add.", "tools": [{"name": "add", "parameters": {}}], "expected_calls": CALL["tool_calls"]},
     "episode": {
         "prompt": [{"role": "system", "content": "Be brief."}, {"role": "user", "content": "Add."}, CALL, RESULT],
         "tools": [{"name": "add", "parameters": {}}],

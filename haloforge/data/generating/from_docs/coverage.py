@@ -10,8 +10,8 @@ from haloforge.data.docs.names import PublicName
 from haloforge.data.docs.reading import Section
 from haloforge.data.generating.from_docs.checks import NOTHING_TO_ASK, list_used_words
 from haloforge.data.generating.from_docs.questions import Subject
-from haloforge.data.generating.from_docs.store import Store
 from haloforge.data.generating.from_docs.wishes import Wish
+from haloforge.data.generating.store import Store
 
 
 @dataclass(frozen=True, slots=True)

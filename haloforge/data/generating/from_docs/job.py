@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections import Counter
 from collections.abc import Sequence
-from contextlib import AsyncExitStack, closing
+from contextlib import aclosing, closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -23,13 +22,13 @@ from haloforge.data.generating.from_docs.checks import Duplicates, parse_written
 from haloforge.data.generating.from_docs.coverage import Coverage
 from haloforge.data.generating.from_docs.plan import DocsPlan
 from haloforge.data.generating.from_docs.questions import SYSTEM, Question, QuestionWriter, split_reply
-from haloforge.data.generating.from_docs.store import Store
 from haloforge.data.generating.from_docs.wishes import Batch, Wish, group_wishes
-from haloforge.data.generating.written_tasks import ask_within_budget
+from haloforge.data.generating.store import Store
+from haloforge.data.generating.stored_teacher import StoredTeacher, Tally
 from haloforge.judge.api.importers import parse_prompt
 from haloforge.judge.api.tasks import format_prompt_row
 from haloforge.judge.api.verdicts import Judge
-from haloforge.model.server.replies import CUT_OFF, Reply
+from haloforge.model.server.replies import CUT_OFF
 from haloforge.progress.listeners import show_progress
 from haloforge.progress.stages import Stage
 
@@ -41,14 +40,7 @@ _LAST_PASS = -1
 class DocsOutcome:
     """The state of the output, including what earlier commands have written."""
 
-    kept: int = 0
-    new: int = 0
-    """How many of the kept tasks this call has added."""
-    rejected: Counter[str] = field(default_factory=Counter)
-    failed_requests: Counter[str] = field(default_factory=Counter)
-    """The requests on which the service failed, by reason."""
-    open_requests: int = 0
-    """How many requests still lack a reply, because of a failure or a limit. The next call sends them."""
+    tally: Tally = field(default_factory=Tally)
     uncovered_sections: list[Section] = field(default_factory=list)
     unused_names: list[PublicName] = field(default_factory=list)
 
@@ -81,44 +73,37 @@ def generate_from_docs(
     """
     judge.verifier.prepare(["python" if plan.subject.is_library else plan.subject.name])
     with hold_output(output), closing(Store(output)) as store:
-        generation = _Generation(plan, backend, judge, output, store, budget, at_once or backend.at_once, quiet)
-        return asyncio.run(generation.run())
+        teacher = StoredTeacher(backend, store, budget, at_once, quiet)
+        return asyncio.run(_Generation(plan, teacher, judge, output, store, quiet).run())
 
 
 @dataclass
 class _Generation:
     plan: DocsPlan
-    backend: Backend
+    teacher: StoredTeacher
     judge: Judge
     output: Path
     store: Store
-    budget: TokenBudget
-    at_once: int
     quiet: bool
     outcome: DocsOutcome = field(default_factory=DocsOutcome)
     wishes: dict[str, Wish] = field(default_factory=dict)
     """The wishes of the rounds so far, by id."""
-    connection: AsyncExitStack | None = None
 
     async def run(self) -> DocsOutcome:
         coverage = Coverage(self.plan.subject, self.wishes, self.store)
-        try:
+        async with aclosing(self.teacher):
             await self._complete(self.plan.first_pass)
 
             declined = coverage.find_declined()
             later = self.plan.later_passes
             await self._complete([one for one in later if any(wish.section not in declined for wish in one.wishes)])
 
-            if self.plan.fills_gaps and not self.outcome.open_requests:
+            if self.plan.fills_gaps and not self.teacher.open_requests:
                 writer = QuestionWriter(self.plan.subject, self.plan.size)
                 groups = group_wishes(coverage.list_missing_wishes(), self.plan.size)
                 await self._complete([writer.write(Batch(group, _LAST_PASS)) for group in groups])
-        finally:
-            if self.connection:
-                await self.connection.aclose()
 
-        self.outcome.kept = len(self.store.kept)
-        self.outcome.rejected = Counter(reason.partition(":")[0] for reason in self.store.reasons.values())
+        self.outcome.tally = self.teacher.tally()
         self.outcome.uncovered_sections = coverage.list_uncovered_sections()
         self.outcome.unused_names = coverage.list_unused_names()
         return self.outcome
@@ -127,30 +112,8 @@ class _Generation:
         for question in questions:
             self.wishes.update(zip(question.wish_ids, question.wishes, strict=True))
 
-        await self._ask([question for question in questions if question.id not in self.store.replies])
-        answered = [question for question in questions if question.id in self.store.replies]
-        self.outcome.open_requests += len(questions) - len(answered)
+        answered = await self.teacher.ask(SYSTEM, questions)
         await self._check([candidate for question in answered for candidate in self._parse_new_tasks(question)])
-
-    async def _ask(self, questions: Sequence[Question]) -> None:
-        if not questions or self.budget.is_used_up:
-            return
-        if self.connection is None:  # a local teacher is loaded once, and only if it is needed
-            self.connection = AsyncExitStack()
-            await self.connection.enter_async_context(self.backend)
-
-        stage = Stage("ask the teacher", unit="requests", total=len(questions))
-
-        async def take(question: Question, reply: Reply) -> None:
-            if reply.is_answer:
-                self.store.add_reply(question.id, reply, self.backend.model)
-            else:
-                self.outcome.failed_requests[reply.problem] += 1
-            stage.done += 1
-
-        async with show_progress(self.quiet, stage):
-            prompts = [(question, SYSTEM, question.text) for question in questions]
-            await ask_within_budget(self.backend, prompts, take, self.budget, self.at_once)
 
     def _parse_new_tasks(self, question: Question) -> list[_Candidate]:
         """Return the reply's well-formed tasks that have not been checked yet, and reject the others."""
@@ -214,4 +177,3 @@ class _Generation:
             "test_score": test_score,
         }
         self.store.keep(format_prompt_row(candidate.task) | metadata)
-        self.outcome.new += 1

@@ -38,11 +38,7 @@ def describe_plan(plan: DocsPlan, destination: str) -> Iterator[str]:
 
 
 def describe_outcome(outcome: DocsOutcome, plan: DocsPlan, output: Path) -> Iterator[str]:
-    total = outcome.kept + outcome.rejected.total()
-    share = outcome.kept / max(total, 1)
-    yield f"{outcome.kept} of {total} tasks kept ({share:.0%}), {outcome.new} new: {format_path(output)}"
-    for reason, count in outcome.rejected.most_common():
-        yield f"not kept: {count} × {reason}"
+    yield from outcome.tally.describe_tasks(output)
 
     sections = [section.title for section in outcome.uncovered_sections]
     yield _list_gaps("sections without a task", sections, len(plan.subject.sections))
@@ -50,10 +46,7 @@ def describe_outcome(outcome: DocsOutcome, plan: DocsPlan, output: Path) -> Iter
         names = [name.path for name in outcome.unused_names]
         yield _list_gaps("names that no solution uses", names, len(plan.subject.names))
 
-    for reason, count in outcome.failed_requests.most_common():
-        yield f"no reply: {count} × {reason}"
-    if outcome.open_requests:
-        yield f"{outcome.open_requests} requests are left; the same command sends them"
+    yield from outcome.tally.describe_requests()
 
 
 def _list_gaps(what: str, gaps: list[str], total: int) -> str:

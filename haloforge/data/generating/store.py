@@ -21,7 +21,7 @@ class Store:
         self._kept_file = RowFile(output)
         self._rejected_file = Rejections(output)
         self._replies_file = RowFile(output.with_name(f"{output.stem}.replies.jsonl"))
-        require_own_file(self._kept_file.path, lambda file: has_rows_with(file, "wish", "prompt", "docs"))
+        require_own_file(self._kept_file.path, lambda file: has_rows_with(file, "wish", "prompt"))
         require_own_file(self._rejected_file.path, lambda file: has_rows_with(file, "wish", "reply"))
         require_own_file(self._replies_file.path, lambda file: has_rows_with(file, "request", "reply"))
 
@@ -29,6 +29,7 @@ class Store:
         self.replies = {row["request"]: row for row in replies}
         """By the id of the question."""
         self.kept = {row["wish"]: row for row in self._kept_file.read()}
+        self.kept_before = len(self.kept)
         self.reasons = {row["wish"]: row["reason"] for row in self._rejected_file.read()}
         """Why each other task was not kept."""
 

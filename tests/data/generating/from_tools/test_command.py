@@ -1,0 +1,89 @@
+"""`haloforge data generate --tools`, with the real client and verifier, against a server on loopback."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import re
+from pathlib import Path
+
+import pytest
+from typer.testing import CliRunner
+
+from haloforge.judge.importers.task_files import read_prompts
+from tests.support.cli import app
+
+PARAMETERS = {"type": "object", "properties": {"number": {"type": "integer"}}, "required": ["number"]}
+
+
+@pytest.fixture(autouse=True)
+def place(tmp_path, home, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("schemas.json").write_text(json.dumps([{"name": "close", "parameters": PARAMETERS}]))
+
+
+def close(number):
+    return [{"name": "close", "arguments": {"number": number}}]
+
+
+def make_teacher(spoil=lambda count, task: task):
+    """The second answer closes the ticket that a request names. `spoil` may change each written task."""
+    counter = itertools.count(1)
+    others = itertools.count()
+
+    def write(line):
+        if "It needs" not in line:
+            return {"request": f"Close that {'very ' * next(others)}old ticket.", "calls": [], "reply": "Which one?"}
+        count = next(counter)
+        return spoil(count, {"request": f"Close ticket {count}.", "calls": close(count)})
+
+    def answer_again(line):
+        named = re.search(r"\d+", line)
+        return {"calls": close(int(named[0])) if named else []}
+
+    def answer(request):
+        question = request["messages"][-1]["content"]
+        respond = write if "Write these requests" in question else answer_again
+        lines = re.findall(r"^(\d+)\. (.*)", question, re.M)
+        objects = [json.dumps({"number": int(number)} | respond(line)) for number, line in lines]
+        return "Here they are:\n```json\n" + "\n".join(objects) + "\n```"
+
+    return answer
+
+
+def generate(service, *options):
+    teacher = ("--backend=vllm", "--model=m", f"--url={service.url}", "--at-once=1", "--quiet")
+    done = CliRunner().invoke(app, ["data", "generate", "--tools=schemas.json", "--output=t.jsonl", *teacher, *options])
+    assert done.exit_code in (0, 1), (done.output, done.exception)
+    return done.output
+
+
+def test_tasks_are_kept_if_they_fit_the_schema_and_a_second_answer_agrees(service):
+    spoilt = {
+        1: {"calls": close("one")},
+        2: {"calls": close(99)},
+        3: {"calls": [{"name": "close", "arguments": {"number": 3, "force": True}}]},
+        5: {"request": "close  ticket 4.", "calls": close(4)},
+    }
+    service.answer = make_teacher(lambda count, task: task | spoilt.get(count, {}))
+    output = generate(service, "--limit=10")
+
+    assert "6 of 10 tasks kept" in output
+    assert "2 × a call does not fit its schema" in output
+    assert "1 × a second answer differs" in output
+    assert "1 × the same request is there already" in output
+    assert "99" not in service.asked[1]["messages"][-1]["content"]
+
+    tasks = read_prompts("t.jsonl")
+    assert {task.metadata["category"] for task in tasks} >= {"one_call", "missing_value", "no_call"}
+    assert all(task.reference and task.tool_use.schemas for task in tasks)
+
+
+def test_a_dry_run_sends_nothing_and_a_limit_resumes_without_asking_twice(service):
+    service.answer = make_teacher()
+    assert "the schemas of close\n30 requests" in generate(service, "--dry-run")
+    assert not service.asked
+
+    assert "requests are left" in generate(service, "--limit=30", "--max-tokens=200")
+    assert "30 of 30 tasks kept" in generate(service, "--limit=30")
+    assert len(service.asked) == 6

@@ -64,7 +64,7 @@ test-judge:            ## the tests of haloforge/judge, in a small environment w
 test-data:             ## download the public datasets for HALOFORGE_TEST_DATA into build/test-data; takes INTO=FOLDER
 	$(or $(PYTHON),$(wildcard $(RUN)),python3) -m tests.public_data "$(or $(INTO),build/test-data)"
 
-test-newer-python:     ## the tests of sandbox and verifiers under Python 3.14; needs micromamba
+test-newer-python:     ## the tests of sandbox and verifiers under Python 3.15; needs micromamba
 	@toolbox/newer-python.sh $(PYTEST_ARGS)
 
 test-all: setup        ## what `make test` leaves out; resumes, and takes PART=NAME and AGAIN=1

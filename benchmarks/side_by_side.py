@@ -11,14 +11,11 @@ import statistics
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import TypeVar
 
 from benchmarks.bench_sandbox import cpu_s
 
-Work = TypeVar("Work")
 
-
-def measured(
+def measured[Work](
     ways: dict[str, Callable[[Work], None]], works: Sequence[Work], rounds: int
 ) -> tuple[dict[str, list[float]], dict[str, list[float]]]:
     """(CPU ms per sample, samples per second) of each way, one figure per round."""

@@ -23,7 +23,8 @@ timeout 10 bash -c "exec 3<>/dev/tcp/${head%:*}/${head##*:}" 2>/dev/null ||
 
 if ! find_python; then
   say "making $root/.venv"
-  python3 -m venv "$root/.venv" || die "python3 cannot make an environment; on Debian or Ubuntu install python3-venv"
+  system_python=$(type -P python3.14 || echo python3) # as in `make setup`: Ray needs one version on all nodes
+  "$system_python" -m venv "$root/.venv" || die "$system_python cannot make an environment; on Debian or Ubuntu install python3-venv"
   find_python
 fi
 # From /, so that the checkout that this script lies in does not count as installed.

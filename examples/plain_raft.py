@@ -22,7 +22,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 from peft import LoraConfig, get_peft_model
@@ -46,7 +46,6 @@ LEARNING_RATE = 5e-4
 
 Row = dict[str, Any]
 """A task: its `prompt`, as a list of messages, and its tests."""
-Item = TypeVar("Item")
 
 
 @dataclass(frozen=True)
@@ -61,7 +60,7 @@ class Sample:
     is_finished: bool
 
 
-def in_batches(items: Sequence[Item], size: int) -> Iterator[Sequence[Item]]:
+def in_batches[Item](items: Sequence[Item], size: int) -> Iterator[Sequence[Item]]:
     for first in range(0, len(items), size):
         yield items[first : first + size]
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import json
 import os
 import subprocess
@@ -12,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import haloforge
-from haloforge.judge.answers.lexing import explain_syntax_error, parse_module
+from haloforge.judge.answers.lexing import explain_syntax_error
 from haloforge.judge.importers.foreign_rows import write_prompts
 from haloforge.judge.tasks.prompts import read_prompts
 from haloforge.judge.verifiers import get_verifier
@@ -102,21 +101,6 @@ def test_tasks_with_long_numbers_are_judged_in_threads(tmp_path):
     with ThreadPoolExecutor(4) as pool:
         results = list(pool.map(verifier.verify, answers * 2, tasks * 2))
     assert [result.status for result in results] == ["passed"] * 4, results
-
-
-def test_code_is_parsed_although_python_confuses_two_threads_at_it(monkeypatch):
-    parse, faults = (
-        ast.parse,
-        iter((SystemError("AST constructor recursion depth mismatch (before=60, after=44)"),) * 2),
-    )
-
-    def flaky(code):
-        for fault in faults:
-            raise fault
-        return parse(code)
-
-    monkeypatch.setattr(ast, "parse", flaky)
-    assert ast.unparse(parse_module("x = 1")) == "x = 1"
 
 
 def test_a_star_import_gives_the_public_names_and_only_verifiers_sees_its_taskset(monkeypatch):

@@ -14,7 +14,6 @@ from tests.support.layers import MODULES
 
 PRIVATE = {
     "ray_internals": r"ray\.(\w+\.)*_[a-z].*",
-    "pydantic_internals": r"pydantic\._.*",
     "pytest_internals": r"_pytest\b.*",
     "trl_internals": r"trl\.(\w+\..+|\w+Trainer)",
     "vllm_internals": r"vllm\.(?!platforms\.|lora\.request\.|sampling_params\.)\w+\..+",

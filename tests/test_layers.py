@@ -164,7 +164,7 @@ def test_the_modules_of_a_package_import_each_other_without_a_cycle(package):
 
 
 def test_no_regex_repeats_a_group_possessively():
-    """Before 3.11.5, as in Debian 12, Python can match `(…)*+` wrongly (CPython issue 106052). Write `(?>(…)*)`."""
+    """A user's Python before 3.11.5 can match `(…)*+` wrongly (CPython issue 106052). Write `(?>(…)*)`."""
     possessive = re.compile(r"(?<!\\)\)(?:[*+?]|\{+[\d,]+\}+)\+")
     assert [file for file in (ROOT / "haloforge").rglob("*.py") if possessive.search(file.read_text())] == []
 

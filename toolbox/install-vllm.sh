@@ -5,7 +5,7 @@ set -euo pipefail
 
 install_wheel() {
   # The variant is part of the version, so PyPI's build for CUDA cannot arrive in its place.
-  [ -n "$wheel_version" ] && pip install uv==0.13.15 &&
+  [ -n "$wheel_version" ] && pip install uv==0.14.1 &&
     uv pip install --no-cache --python "$(command -v python)" "vllm==$wheel_version+$WHEEL" \
       --extra-index-url "$WHEEL_INDEX/$wheel_version/$WHEEL"
 }

@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-version=${VERSION:-3.14.2}
+version=${VERSION:-3.15.1}
 # Not in the checkout: a Python below /work or /tmp is seen in a box's own folders, which tests expect to be empty.
 folder=${XDG_CACHE_HOME:-$HOME/.cache}/haloforge/python-$version
 tests=(
@@ -21,5 +21,5 @@ if [ "$("$folder/bin/python" -c 'import platform; print(platform.python_version(
   micromamba create -y -q -p "$folder" -c conda-forge --override-channels "python=$version" pip
 fi
 "$folder/bin/python" -m pip install --quiet --disable-pip-version-check --root-user-action ignore -e . \
-  hypothesis==6.177.0 numpy==2.3.5 pytest==9.2.0 pytest-timeout==2.4.0 pytest-xdist==3.9.0
+  hypothesis==6.179.0 numpy==2.6.0 pytest==9.2.0 pytest-timeout==2.4.0 pytest-xdist==3.9.0
 "$folder/bin/python" -m pytest -n 2 --dist loadgroup -m "not long" "$@" "${tests[@]}"

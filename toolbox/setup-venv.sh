@@ -2,7 +2,7 @@
 # Make .venv with a profile's pinned packages, what tests and linters need, and this checkout (editable).
 # Idempotent: does nothing where it is up to date.
 # PROFILE is cpu, cuda or rocm; by default what .venv has already, else cpu.
-# PYTHON names the interpreter (3.11 to 3.14); by default an active conda environment's, else the first that fits.
+# PYTHON names the interpreter (3.12 to 3.14); by default an active conda environment's, else the newest that fits.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -20,22 +20,24 @@ if [ -f "$stamp" ] && [ "$(cat "$stamp")" = "$wanted" ]; then
   exit 0
 fi
 
+fits() { "$1" -c 'import sys; sys.exit(not (3, 12) <= sys.version_info < (3, 15))' 2>/dev/null; }
+
 python=${PYTHON:-}
 if [ -z "$python" ]; then
-  for candidate in ${CONDA_PREFIX:+"$CONDA_PREFIX/bin/python"} python3.11 python3 python3.12 python3.13 python3.14; do
-    if "$candidate" -c 'import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 15))' 2>/dev/null; then
+  for candidate in ${CONDA_PREFIX:+"$CONDA_PREFIX/bin/python"} python3.14 python3.13 python3.12 python3; do
+    if fits "$candidate"; then
       python=$candidate
       break
     fi
   done
 fi
 [ -n "$python" ] || {
-  echo "setup: needs Python 3.11 to 3.14; install it, or name it: make setup PYTHON=/path/to/python3.11" >&2
+  echo "setup: needs Python 3.12 to 3.14; install 3.14, or name it: make setup PYTHON=/path/to/python3.14" >&2
   exit 2
 }
-if [ ! -x "$venv/bin/python" ]; then
+if ! fits "$venv/bin/python"; then
   echo "setup: making $venv with $("$python" --version)"
-  "$python" -m venv "$venv" || {
+  "$python" -m venv --clear "$venv" || {
     echo "setup: '$python -m venv' failed; on Debian or Ubuntu install python3-venv" >&2
     exit 2
   }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Run the judge's tests in a small environment of their own, without torch, vLLM and Ray. It is kept in your cache.
-# PYTHON names the interpreter (3.11 to 3.14); arguments go to pytest.
+# PYTHON names the interpreter (3.12 or newer); arguments go to pytest.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -18,16 +18,19 @@ jobs:
     timeout-minutes: 90
     # The tests are known to pass on Debian 12 as root, with its compilers. The sandbox needs namespaces and mounts.
     container:
-      image: debian:12
+      image: python:3.14-slim-bookworm
       options: --privileged --init --shm-size 4g
     steps:
       - name: Install what the README asks for
         run: |
           apt-get update -q
-          apt-get install -y -q --no-install-recommends ca-certificates curl git make python3 python3-venv
+          apt-get install -y -q --no-install-recommends ca-certificates curl git make libatomic1
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

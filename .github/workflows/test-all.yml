@@ -18,17 +18,20 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:
-      image: debian:12
+      image: python:3.14-slim-bookworm
       options: --privileged --init --shm-size 4g
     steps:
       - name: Install system packages
         run: |
           apt-get update -q
-          apt-get install -y -q --no-install-recommends bzip2 ca-certificates curl git make python3 python3-venv \
+          apt-get install -y -q --no-install-recommends bzip2 ca-certificates curl git make libatomic1 \
             chromium iproute2 munge openssh-server procps slurm-wlm
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - name: Install the Python packages and every language
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -15,7 +15,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import wraps
 from pathlib import Path
-from typing import Any, Generic, ParamSpec, TypeVar
+from typing import Any
 
 from pydantic import BaseModel
 
@@ -36,7 +36,7 @@ from haloforge.judge.api.verifiers import (
     format_object_module,
     format_verifier_module,
 )
-from haloforge.run.folders.output import PYTHON_SOURCE, ConfigT, resolve_config
+from haloforge.run.folders.output import PYTHON_SOURCE, resolve_config
 
 Config = str | os.PathLike[str] | Mapping[str, Any] | RaftConfig | SftConfig | None
 Tasks = str | os.PathLike[str] | Iterable[Mapping[str, Any] | str | os.PathLike[str]]
@@ -46,8 +46,6 @@ EnvironmentLike = str | Callable[[], Any] | Mapping[str, Callable[[], Any]]
 
 PATH_FIELDS = ("database", "image", "images")
 """The fields of a row that may name files. In a list of rows, they are relative to the working directory."""
-_Arguments = ParamSpec("_Arguments")
-_Result = TypeVar("_Result")
 
 OTHER_SPELLINGS = {
     "--prompts": "tasks",
@@ -65,7 +63,7 @@ _FLAG = re.compile(r"\b(?:haloforge|pip) [a-z][^`;\n]*|(?<![^\s(])--[a-z][a-z-]*
 """Matches a lone flag such as `--fresh`, or a whole `haloforge …` or `pip …` command, whose flags are not reworded."""
 
 
-class Settings(Generic[ConfigT]):
+class Settings[ConfigT: RaftConfig | SftConfig]:
     """A config file, and the values that override it."""
 
     def __init__(self, kind: type[ConfigT], config: Config, keywords: Mapping[str, Any]) -> None:
@@ -275,7 +273,7 @@ def _convert_paths(value: Any) -> Any:
     return os.fspath(value) if isinstance(value, os.PathLike) else value
 
 
-def name_arguments(function: Callable[_Arguments, _Result]) -> Callable[_Arguments, _Result]:
+def name_arguments[**Arguments, Result](function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
     """Decorate a function so that its error messages name Python arguments instead of command-line flags."""
     spellings = dict(OTHER_SPELLINGS)
     for name, parameter in inspect.signature(function).parameters.items():
@@ -287,7 +285,7 @@ def name_arguments(function: Callable[_Arguments, _Result]) -> Callable[_Argumen
         return f"`{spellings[text]}`" if text in spellings else text
 
     @wraps(function)
-    def call(*arguments: _Arguments.args, **keywords: _Arguments.kwargs) -> _Result:
+    def call(*arguments: Arguments.args, **keywords: Arguments.kwargs) -> Result:
         try:
             return function(*arguments, **keywords)
         except HaloforgeError as e:

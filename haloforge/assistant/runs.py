@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from haloforge.assistant.bounds import resolve_run_folder
 from haloforge.assistant.driver import DRIVER_LOCK, DRIVER_LOG
@@ -30,7 +30,6 @@ MAX_LISTED_CHARACTERS = 300
 MAX_SINGLE_CHARACTERS = 3000
 """Where a sample's texts are truncated: in a list of samples, and when one sample is requested by id."""
 PAGE_ROWS = 5
-RowT = TypeVar("RowT")
 
 
 def describe_run(run: str) -> Reply:
@@ -111,7 +110,7 @@ def _find_write_time(file: Path) -> float:
     return file.stat().st_mtime if file.exists() else 0.0
 
 
-def select_page(rows: Iterable[RowT], page: int, describe: Callable[[RowT], Reply]) -> Reply:
+def select_page[RowT](rows: Iterable[RowT], page: int, describe: Callable[[RowT], Reply]) -> Reply:
     """Describe the rows of one page, numbered from 1, and count the rest. Raises BadInput after the last page."""
     page_rows = []
     total = 0

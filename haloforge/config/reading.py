@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
@@ -27,7 +27,6 @@ from haloforge.core.strict_yaml import parse_yaml
 from haloforge.core.texts import read_text
 from haloforge.migrations.settings import is_stored_config, upgrade_stored_settings
 
-ConfigT = TypeVar("ConfigT", bound=Block)
 SUGGESTED_KEYS = {
     "base_model": "model",
     "output": "output_dir",
@@ -57,7 +56,7 @@ class ConfigLayer:
 
 
 @dataclass(frozen=True)
-class ResolvedConfig(Generic[ConfigT]):
+class ResolvedConfig[ConfigT: Block]:
     """A validated config, and the source of every value that is not a default."""
 
     config: ConfigT
@@ -85,7 +84,7 @@ def shipped_configs() -> Path:
     return inside if inside.is_dir() else package.parent / "configs"
 
 
-def resolve(kind: type[ConfigT], layers: Iterable[ConfigLayer]) -> ResolvedConfig[ConfigT]:
+def resolve[ConfigT: Block](kind: type[ConfigT], layers: Iterable[ConfigLayer]) -> ResolvedConfig[ConfigT]:
     """Apply the layers over the defaults, later ones taking precedence, and validate the result.
 
     Raises BadInput with the source, the key, the given value and what is expected.
@@ -144,7 +143,7 @@ def _verifier_type(data: Mapping[str, Any]) -> Any:
     return block.get("type") if isinstance(block, dict) else None
 
 
-def load(kind: type[ConfigT], file: Path | None, typed: Mapping[str, Any] | None = None) -> ConfigT:
+def load[ConfigT: Block](kind: type[ConfigT], file: Path | None, typed: Mapping[str, Any] | None = None) -> ConfigT:
     """Load a validated config from an optional YAML file, overridden by the `typed` values."""
     layers = [read_layer(file)] if file else []
     return resolve(kind, [*layers, ConfigLayer("typed", typed or {})]).config

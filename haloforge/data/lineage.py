@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence, Set
-from typing import Literal, TypeVar
+from typing import Literal
 
 from haloforge.core.records import Task
 from haloforge.data.grouping import MAX_WORDINGS
@@ -20,7 +20,6 @@ InheritedRole = Role | Literal["unused"] | None
 Entry = tuple[Role, Trace]
 GroupedTrace = tuple[Trace, Hashable]
 """The trace of one of the job's tasks, and its group."""
-_Key = TypeVar("_Key")
 
 
 def inherit_roles(history: TaskHistory, tasks: Sequence[Task], groups: Sequence[Hashable]) -> list[InheritedRole]:
@@ -148,7 +147,7 @@ def _find_labels(entries: Iterable[Entry], tasks: Sequence[GroupedTrace]) -> set
     return _find_common(known) | _find_common(check for check, _ in in_groups)
 
 
-def _find_common(keys: Iterable[_Key]) -> set[_Key]:
+def _find_common[Key](keys: Iterable[Key]) -> set[Key]:
     return {key for key, count in Counter(keys).items() if count > MAX_WORDINGS}
 
 

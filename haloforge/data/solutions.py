@@ -12,7 +12,6 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
-from typing import TypeVar
 
 from haloforge.core.records import Task
 from haloforge.judge.api.answers import LEXED_LANGUAGES, extract_code, parse_language, parse_python
@@ -26,10 +25,9 @@ _FIELD_OR_VARIABLE = re.compile(r"(?<=[.$])(\w+)\b(?!\s*\()|\b(\w+)\s*(?::(?!:)|
 _DECLARED = re.compile(r"[\w>*&\]]\s+[*&]?(\w+)\s*(?=[,);])")
 """Matches the name in `int count,`."""
 _BINDINGS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef, ast.ExceptHandler)
-_Key = TypeVar("_Key")
 
 
-def find_twins(held_out: Mapping[_Key, Task], training: Iterable[Task]) -> dict[_Key, bool]:
+def find_twins[Key](held_out: Mapping[Key, Task], training: Iterable[Task]) -> dict[Key, bool]:
     """Return, for each held-out task with a solution, whether that equals a training solution but for names."""
     solutions = {id_: anonymise_solution(task) for id_, task in held_out.items()}
     trained = set(map(anonymise_solution, training)) if any(solutions.values()) else set()

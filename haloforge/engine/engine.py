@@ -21,7 +21,7 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from multiprocessing import active_children
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from haloforge.core.errors import BadInput, ProcessLost, RunStopped, lose_process_on_error
 from haloforge.core.records import ImageFile, Sample, SampleRequest, Seen, TrainingExample
@@ -43,7 +43,6 @@ DEATH_CHECK_INTERVAL_S = 1.0
 PING_INTERVAL_S = 60.0
 PING_TIMEOUT_S = 1200.0
 """vLLM answers a ping between two steps. An engine that takes longer than this counts as hung, and is killed."""
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True)
@@ -484,7 +483,7 @@ class VllmEngine:
             return False
         return True
 
-    async def _await_alive(self, call: Awaitable[_T]) -> _T:
+    async def _await_alive[T](self, call: Awaitable[T]) -> T:
         """Await a control call to the engine, and raise ProcessLost if the engine dies."""
         try:
             return await _watch_for_death(self._engine, call)
@@ -579,7 +578,7 @@ async def _read_final(outputs: AsyncIterator[Any]) -> Any:
     return final
 
 
-async def _watch_for_death(engine: Any, call: Awaitable[_T]) -> _T:
+async def _watch_for_death[T](engine: Any, call: Awaitable[T]) -> T:
     """Await a call, and raise EngineDeadError if the engine dies meanwhile.
 
     vLLM reports its death only to generation requests, and only after it has answered one. Other calls would hang.

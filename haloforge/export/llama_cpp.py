@@ -117,7 +117,7 @@ def fetch_source(folder: Path, parts: tuple[str, ...] = SOURCE_PARTS) -> None:
                 name = os.path.normpath(member.name).partition("/thirdparty/llama.cpp/")[2]
                 if member.isfile() and name.startswith(parts) and (content := packed.extractfile(member)):
                     (folder / name).parent.mkdir(parents=True, exist_ok=True)
-                    (folder / name).write_bytes(content.read())  # `extract` has no safe filter before Python 3.11.4
+                    (folder / name).write_bytes(content.read())
 
 
 def _compile_quantiser(abi: int, place: Path | None, folder: Path) -> None:

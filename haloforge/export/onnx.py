@@ -16,7 +16,7 @@ def require_tools() -> None:
     absent = [name for name in ONNX_PACKAGES if importlib.util.find_spec(name) is None]
     if absent:
         raise MissingTool(
-            f"--format onnx needs {', '.join(absent)}, which this Python lacks: pip install onnxruntime-genai==0.18.0 "
+            f"--format onnx needs {', '.join(absent)}, which this Python lacks: pip install onnxruntime-genai==0.20.0 "
             "onnx==1.24.0 onnx-ir==1.2.0"
         )
 

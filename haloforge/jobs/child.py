@@ -15,14 +15,12 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import IO, Any, TextIO, TypeVar, cast
+from typing import IO, Any, TextIO, cast
 
 from haloforge.core.errors import HaloforgeError, RunStopped, find_first_error
 from haloforge.hardware.packages import explain_import_error
 from haloforge.processes.children import start_child
 from haloforge.progress.terminal import exit_on_error, is_debug_on
-
-_Result = TypeVar("_Result")
 
 CALL_FILE = "call"
 OUTCOME_FILE = "outcome"
@@ -32,9 +30,9 @@ LAST_OUTPUT_S = 2.0
 """How long the child's last output is waited for. Processes that it started may keep its pipes open."""
 
 
-def call_in_child(
-    function: Callable[..., _Result], *arguments: Any, quiet: bool, run: Callable[[list[str]], int] | None = None
-) -> _Result:
+def call_in_child[Result](
+    function: Callable[..., Result], *arguments: Any, quiet: bool, run: Callable[[list[str]], int] | None = None
+) -> Result:
     """Return `function(*arguments)`. The child prints to this process's sys.stdout and sys.stderr.
 
     Args:
@@ -50,7 +48,7 @@ def call_in_child(
         outcome = pickle.loads(Path(folder, OUTCOME_FILE).read_bytes())
     if isinstance(outcome, HaloforgeError):
         raise outcome
-    return cast(_Result, outcome)
+    return cast(Result, outcome)
 
 
 def _run(command: list[str]) -> int:

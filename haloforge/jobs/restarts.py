@@ -15,7 +15,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from haloforge.core import errors
 from haloforge.model.metadata import read_json_object
@@ -24,7 +24,6 @@ from haloforge.progress.listeners import LOG_FILE, PROGRESS_FILE, RESTART_NOTICE
 from haloforge.progress.stages import ENGINE_START, ProgressListener, Stage
 
 log = logging.getLogger("haloforge")
-_T = TypeVar("_T")
 
 FINAL_EXITS = (
     errors.EXIT_DONE,
@@ -54,7 +53,7 @@ CLEANUP_S = 3.0
 """The pause before a restart, in which the last attempt's processes end and free their memory."""
 
 
-def run_with_restarts(attempt: Callable[[RunWatch], Coroutine[Any, Any, _T]], folder: Path) -> _T:
+def run_with_restarts[T](attempt: Callable[[RunWatch], Coroutine[Any, Any, T]], folder: Path) -> T:
     """Run `attempt`, and again whenever it raises ProcessLost. Raises RunStopped after too many failures."""
     watch = RunWatch(folder)
     failures = FailureCount(folder)

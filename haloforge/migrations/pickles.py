@@ -7,13 +7,14 @@ that is not in its place is looked up in today's source. Only a new name needs a
 from __future__ import annotations
 
 import base64
+import dis
 import importlib
 import io
 import pickle
 import re
+import types
 from contextlib import suppress
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 _RENAMED = {"Prompt": "Task", "Picture": "ImageFile", "Box": "Sandbox"}
@@ -33,7 +34,7 @@ def load_pickle(text: str) -> Any:
     return _Unpickler(io.BytesIO(base64.b64decode(text))).load()
 
 
-def fill_tools_module(module: ModuleType, file: Path) -> bool:
+def fill_tools_module(module: types.ModuleType, file: Path) -> bool:
     """Load the file into the module, if it holds tools as 0.6.0 wrote them: with a call of `pickle.loads` itself."""
     if not re.fullmatch(r"\w+_[0-9a-f]{8}", file.stem):
         return False
@@ -48,6 +49,8 @@ class _Unpickler(pickle.Unpickler):
     def find_class(self, module: str, name: str) -> Any:
         if (module.partition(".")[0], name) == ("cloudpickle", "subimport"):
             return _import_module
+        if (module.partition(".")[0], name) == ("cloudpickle", "_builtin_type"):
+            return _find_builtin_type
         if module.partition(".")[0] != "haloforge":
             return super().find_class(module, name)
 
@@ -58,8 +61,21 @@ class _Unpickler(pickle.Unpickler):
         return super().find_class(_find_definition(module, outer), outer + dot + inner)
 
 
-def _import_module(name: str) -> ModuleType:
+def _import_module(name: str) -> types.ModuleType:
     return importlib.import_module(_MOVED_MODULES.get(name, name))
+
+
+def _find_builtin_type(name: str) -> Any:
+    return _make_code if name == "CodeType" else getattr(types, name)
+
+
+def _make_code(*parts: Any) -> types.CodeType:
+    """Refuse the bytecode of another Python version, which numbers its instructions differently and would crash."""
+    bytecode = next(part for part in parts if isinstance(part, bytes))
+    instructions = set(bytecode[::2])
+    if dis.opmap["RESUME"] not in instructions or not instructions <= set(dis.opmap.values()):
+        raise ImportError("another version of Python has stored it; pass it again from your program")
+    return types.CodeType(*parts)
 
 
 def _find_definition(former_module: str, name: str) -> str:

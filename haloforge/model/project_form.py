@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar, get_args
+from typing import get_args
 
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
@@ -19,10 +19,10 @@ from haloforge.model.metadata import read_model_record
 
 RECORD_FILE = "project_form.json"
 
-ConfigT = TypeVar("ConfigT", RaftConfig, SftConfig)
 
-
-def decide_form(config: ConfigT, start: StartPoint, has_project_tasks: bool) -> ConfigT:
+def decide_form[ConfigT: (RaftConfig, SftConfig)](
+    config: ConfigT, start: StartPoint, has_project_tasks: bool
+) -> ConfigT:
     """Return the config with `generation.project_form` resolved. If no task is from a project, `auto` may remain.
 
     Raises:
@@ -44,7 +44,7 @@ def decide_form(config: ConfigT, start: StartPoint, has_project_tasks: bool) -> 
     return set_form(config, form)
 
 
-def set_form(config: ConfigT, form: ProjectForm) -> ConfigT:
+def set_form[ConfigT: (RaftConfig, SftConfig)](config: ConfigT, form: ProjectForm) -> ConfigT:
     return config.with_values({"generation.project_form": form})
 
 

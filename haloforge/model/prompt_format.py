@@ -23,7 +23,7 @@ from haloforge.core.texts import read_text
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.metadata import MODEL_RECORD_FILE, read_json_object, read_model_record
 from haloforge.model.project_form import RECORD_FILE as FORM_FILE
-from haloforge.model.project_form import ConfigT, record_form
+from haloforge.model.project_form import record_form
 
 log = logging.getLogger("haloforge")
 
@@ -44,7 +44,7 @@ class PromptFormat:
     """("language",) for a model that was trained without being told the language of its answers."""
 
 
-def inherit_prompt_format(config: ConfigT, start: StartPoint) -> ConfigT:
+def inherit_prompt_format[ConfigT: (RaftConfig, SftConfig)](config: ConfigT, start: StartPoint) -> ConfigT:
     """Return the config with the format that the model was trained in, except for the parts that the user has set.
 
     Raises:

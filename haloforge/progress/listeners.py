@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from contextlib import asynccontextmanager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from haloforge import migrations
 from haloforge.core.errors import find_first_error
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from rich.live import Live
 
 log = logging.getLogger("haloforge")
-_T = TypeVar("_T")
 
 LOG_FILE = "raft.log"
 RESTART_NOTICE = "starting the run again"
@@ -282,9 +281,9 @@ async def show_progress(quiet: bool = False, stage: Stage | None = None) -> Asyn
             yield progress
 
 
-def work_with_progress(work: Callable[[ListenerGroup], _T]) -> _T:
+def work_with_progress[T](work: Callable[[ListenerGroup], T]) -> T:
     """Run `work` in a daemon thread and show its progress, so that Ctrl-C need not wait for a test or a compiler."""
-    result = Future[_T]()
+    result = Future[T]()
 
     def run(listeners: ListenerGroup) -> None:
         result.set_running_or_notify_cancel()
@@ -293,7 +292,7 @@ def work_with_progress(work: Callable[[ListenerGroup], _T]) -> _T:
         except BaseException as e:  # re-raised in the awaiting coroutine
             result.set_exception(e)
 
-    async def wait() -> _T:
+    async def wait() -> T:
         async with show_progress() as listeners:
             threading.Thread(target=run, args=(listeners,), daemon=True).start()
             return await asyncio.wrap_future(result)

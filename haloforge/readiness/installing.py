@@ -46,7 +46,7 @@ DOWNLOAD_SIZES = {"cpu": "0.8 GB", "cuda": "4.1 GB", "rocm": "0.4 GB"}
 """The size of all wheels of a profile."""
 CPU_INDEX_URL = "https://download.pytorch.org/whl/cpu"
 """A fallback index for torch's CPU builds. The torch on PyPI, without a `+cpu` suffix, is the CUDA build."""
-UV_PACKAGE = "uv==0.13.15"
+UV_PACKAGE = "uv==0.14.1"
 """Installs the packages in a sixth of pip's time; nothing else uses it."""
 OTHER_TRIED_VLLM = ("0.27.1",)
 """Other vLLM releases whose CPU builds have passed serving an adapter and a verified weight sync."""

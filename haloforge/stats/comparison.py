@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass
 from statistics import fmean
-from typing import Generic
 
 from haloforge.stats.interval import Interval, find_score_range
-from haloforge.stats.outcomes import Outcome, TaskKey, count_groups
+from haloforge.stats.outcomes import Outcome, count_groups
 from haloforge.stats.paired_gain import Gain, bound_gain, estimate_gain, make_scores, number_groups
 
 
 @dataclass(frozen=True)
-class Comparison(Generic[TaskKey]):
+class Comparison[TaskKey: Hashable]:
     tasks: int
     groups: int
     before: float
@@ -51,7 +50,9 @@ class Comparison(Generic[TaskKey]):
         return f"{p_value}, counted in {self.groups:,} {noun} of related tasks"
 
 
-def compare_outcomes(before: Mapping[TaskKey, Outcome], after: Mapping[TaskKey, Outcome]) -> Comparison[TaskKey] | None:
+def compare_outcomes[TaskKey: Hashable](
+    before: Mapping[TaskKey, Outcome], after: Mapping[TaskKey, Outcome]
+) -> Comparison[TaskKey] | None:
     """Compare the second model with the first. Return None if no task has a score of both."""
     tasks = [task for task in before if task in after]
     if not tasks:

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Hashable, Mapping
-from typing import NamedTuple, TypeVar
-
-TaskKey = TypeVar("TaskKey", bound=Hashable)
-"""Whatever identifies a task, usually its id."""
+from typing import NamedTuple
 
 
 class Outcome(NamedTuple):
@@ -17,7 +14,9 @@ class Outcome(NamedTuple):
     """Related tasks, such as the wordings of one problem, share a group. They tend to be solved and failed together."""
 
 
-def make_outcomes(scores: Mapping[TaskKey, float | None], groups: Mapping[TaskKey, Hashable]) -> dict[TaskKey, Outcome]:
+def make_outcomes[TaskKey: Hashable](
+    scores: Mapping[TaskKey, float | None], groups: Mapping[TaskKey, Hashable]
+) -> dict[TaskKey, Outcome]:
     """Give each score its task's group. A task that `groups` lacks is a group of its own.
 
     Tasks whose score is None or NaN have no verdict, and are left out.
@@ -29,5 +28,5 @@ def make_outcomes(scores: Mapping[TaskKey, float | None], groups: Mapping[TaskKe
     return outcomes
 
 
-def count_groups(outcomes: Mapping[TaskKey, Outcome]) -> int:
+def count_groups[TaskKey: Hashable](outcomes: Mapping[TaskKey, Outcome]) -> int:
     return len({outcome.group for outcome in outcomes.values()})

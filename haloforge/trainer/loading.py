@@ -152,7 +152,7 @@ def require_bitsandbytes() -> None:
     """Raise MissingTool unless bitsandbytes is installed."""
     if importlib.util.find_spec("bitsandbytes") is None:
         raise MissingTool(
-            "method qlora needs a package that this Python lacks: pip install bitsandbytes==0.50.2, or use method lora"
+            "method qlora needs a package that this Python lacks: pip install bitsandbytes==0.51.0, or use method lora"
         )
 
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from math import ceil
-from typing import Literal, TypeVar
+from typing import Literal
 
 from haloforge.core.records import TrainingExample
 from haloforge.trainer.loss import CrossEntropy, Loss
@@ -24,7 +24,6 @@ The price is that each step sees fewer different prompts.
 """
 LENGTH_WINDOW = 4
 """How many batches are sorted by length together. More would save little padding and make batches too uniform."""
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +175,7 @@ def order_batches(lengths: Sequence[int], steps: StepPlan, seed: int) -> list[li
     return order
 
 
-def cut_into_pieces(values: list[_T], size: int) -> list[list[_T]]:
+def cut_into_pieces[T](values: list[T], size: int) -> list[list[T]]:
     """Cut a list into consecutive pieces of `size`. The last may be shorter."""
     return [values[start : start + size] for start in range(0, len(values), size)]
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import os
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 
@@ -22,7 +22,6 @@ LOCAL_TRAFFIC = {
     "NCCL_P2P_DISABLE": "1",
 }
 """Defaults that keep the ranks' traffic on loopback, and turn off peer-to-peer transfers, which consumer GPUs lack."""
-_T = TypeVar("_T")
 
 
 def join_ranks(rank: int, ranks: int, meeting_file: str, on_gpu: bool) -> None:
@@ -48,9 +47,9 @@ def wait_for_ranks() -> None:
         torch.distributed.barrier()
 
 
-def gather_from_ranks(value: _T) -> list[_T]:
+def gather_from_ranks[T](value: T) -> list[T]:
     """Return every rank's value, so that all ranks can make the same decision."""
-    values: list[_T] = [value] * count_ranks()
+    values: list[T] = [value] * count_ranks()
     if len(values) > 1:
         torch.distributed.all_gather_object(values, value)
     return values

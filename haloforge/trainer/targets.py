@@ -12,7 +12,6 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 from math import prod
-from typing import TypeVar
 
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
@@ -33,7 +32,6 @@ _ATTENTION = re.compile(r"attn|attention")
 _UNSUPPORTED = re.compile(r"(in_proj\w*|kv_b_proj|index_qk_proj|hyper_connection\.\w+)$")
 """Matches layers that vLLM splits or fuses differently, or whose adapter it does not apply to every token."""
 
-ConfigT = TypeVar("ConfigT", RaftConfig, SftConfig)
 Shapes = Mapping[str, list[int]]
 
 
@@ -45,7 +43,7 @@ class Targets:
     left_out: tuple[str, ...] = ()
 
 
-def resolve_targets(config: ConfigT, model_dir: str) -> ConfigT:
+def resolve_targets[ConfigT: (RaftConfig, SftConfig)](config: ConfigT, model_dir: str) -> ConfigT:
     """Return the config with `auto` replaced by this model's module names, and log what is left out."""
     target_modules = config.lora.target_modules
     if target_modules != "auto":

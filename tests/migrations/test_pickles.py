@@ -14,7 +14,7 @@ from haloforge.judge.verifiers.pickled import format_verifier_module
 from haloforge.migrations.pickles import load_pickle
 from tests.support.migrations import copy_sample
 
-needs_the_samples_python = pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the samples hold bytecode")
+needs_the_samples_python = pytest.mark.skipif(sys.version_info[:2] != (3, 14), reason="the samples hold bytecode")
 
 
 @pytest.fixture
@@ -37,6 +37,11 @@ def test_a_class_that_names_prompt_and_moved_modules_gives_verdicts(inputs):
 def test_a_tool_that_was_stored_without_our_loader_runs(inputs):
     (tool,) = import_users_module(f"{inputs}/tools_0000000b.py", "tools", "episodes.tools").VALUE
     assert tool("```python\nx = 1\n```").strip() == "x = 1"
+
+
+def test_the_bytecode_of_another_python_is_refused(inputs):
+    with pytest.raises(BadInput, match="another version of Python has stored it; pass it again"):
+        find_class(f"{inputs}/verifier_Short_00000311.py:Verifier")
 
 
 def pickle_name(module, name):

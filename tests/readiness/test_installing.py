@@ -134,11 +134,11 @@ def test_the_pins_are_versions_that_vllm_and_the_trainer_accept():
                 assert wanted.specifier.contains(pin, prereleases=True), f"{package} needs {wanted}"
 
 
-def test_every_pin_accepts_the_python_of_debian_12():
+def test_every_pin_accepts_the_python_of_vllm_for_rocm():
     pins = installing.read_pins("cpu", "dev")
     for package in metadata.distributions():
         if installing.normalise_name(package.name) in pins:
-            assert "3.11.2" in SpecifierSet(package.metadata.get("Requires-Python", "")), package.name
+            assert "3.12.3" in SpecifierSet(package.metadata.get("Requires-Python", "")), package.name
 
 
 def test_a_failed_install_names_the_package_and_not_the_versions_that_pip_ignored(tmp_path):
@@ -156,7 +156,7 @@ def test_the_base_install_fits_beside_any_trainer():
     ]
     parsers = {"tree-sitter", *(f"tree-sitter-{name}" for name in ("go", "javascript", "python", "rust", "typescript"))}
     for_benchmarks = {"httpx2", "huggingface-hub", "numpy", "pyarrow"}
-    others = {"cloudpickle", "packaging", "psutil", "pydantic", "pytest", "pyyaml", "rich", "typer"}
+    others = {"cloudpickle", "packaging", "psutil", "pydantic", "pytest", "pyyaml", "rich", "typer", "jsonschema"}
     others |= {"filelock", "markdown-it-py", "python-calamine", "safetensors", "webencodings", "xopen"}  # for files
     assert {one.name for one in base} == parsers | for_benchmarks | others
     assert not [str(one) for one in base if any(part.operator in ("==", "===") for part in one.specifier)]

@@ -22,9 +22,9 @@ QUIET: dict[str, Any] = {
 
 
 def python() -> str:
-    """A Python ≥ 3.11 that this user may start, with this checkout and pytest in its reach; else skips."""
+    """A Python ≥ 3.12 that this user may start, with this checkout and pytest in its reach; else skips."""
     code = (
-        "import subprocess, sys, pytest; assert sys.version_info >= (3, 11); "
+        "import subprocess, sys, pytest; assert sys.version_info >= (3, 12); "
         f"open({__file__!r}); subprocess.run([sys.executable, '-c', ''], check=True)"
     )
     for path in (sys.executable, "/usr/bin/python3", "/usr/local/bin/python3"):
@@ -33,4 +33,4 @@ def python() -> str:
                 return path
         except FileNotFoundError:
             continue
-    pytest.skip("no Python ≥ 3.11, checkout and pytest that an ordinary user can read, or no setpriv")
+    pytest.skip("no Python ≥ 3.12, checkout and pytest that an ordinary user can read, or no setpriv")

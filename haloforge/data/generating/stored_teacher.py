@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from haloforge.core.paths import format_path
 from haloforge.data.generating.backends import Backend, TokenBudget
@@ -23,9 +23,6 @@ class Question(Protocol):
     def id(self) -> str: ...
     @property
     def text(self) -> str: ...
-
-
-_Question = TypeVar("_Question", bound=Question)
 
 
 @dataclass(frozen=True)
@@ -68,7 +65,7 @@ class StoredTeacher:
     _failed_requests: Counter[str] = field(default_factory=Counter)
     _connection: AsyncExitStack | None = None
 
-    async def ask(self, system: str, questions: Sequence[_Question]) -> list[_Question]:
+    async def ask[Asked: Question](self, system: str, questions: Sequence[Asked]) -> list[Asked]:
         """Send the questions that have no stored reply, and return all that have one now. Raises RunStopped."""
         missing = [question for question in questions if question.id not in self.store.replies]
         if missing and not self.budget.is_used_up:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TypeVar
 
 from haloforge.core.errors import BadInput, RunStopped
 from haloforge.core.records import INFRA_ERROR, PASSED, Task
@@ -14,8 +13,6 @@ from haloforge.judge.api.verdicts import Judge
 from haloforge.model.server.replies import Reply
 from haloforge.model.server.workers import run_workers
 
-Request = TypeVar("Request")
-
 MUTANT_COUNT = 6
 """How many mutants of a solution its tests are run on."""
 MIN_TEST_SCORE = 0.7
@@ -24,7 +21,7 @@ DUPLICATE = "nearly the same task is there already"
 _PART_HEADING = re.compile(r"^#{1,4}[ \t]*\**(Task|Solution|Tests?)(?: \d+)?\**:?[ \t]*$", re.I | re.M)
 
 
-async def ask_within_budget(
+async def ask_within_budget[Request](
     backend: Backend,
     prompts: Iterable[tuple[Request, str, str]],
     take: Callable[[Request, Reply], Awaitable[None]],

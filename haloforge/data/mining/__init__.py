@@ -21,7 +21,6 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from haloforge.core.errors import BadInput
 from haloforge.data.mining import preparing
@@ -55,7 +54,6 @@ FUNCTIONS_PER_BUILD = 40
 """The batch size for Rust and Go."""
 BATCHES_PER_TURN = 10
 """How many batches of one part run in a row, if a project has more parts than a worker keeps in memory."""
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True)
@@ -121,9 +119,9 @@ def mine_project(
     return summary
 
 
-def _interleave(groups: Iterable[list[_T]], size: int = 1) -> list[_T]:
+def _interleave[T](groups: Iterable[list[T]], size: int = 1) -> list[T]:
     """Interleave the groups, taking `size` items from each in turn."""
-    by_turn: dict[int, list[_T]] = {}
+    by_turn: dict[int, list[T]] = {}
     for group in groups:
         for index, member in enumerate(group):
             by_turn.setdefault(index // size, []).append(member)

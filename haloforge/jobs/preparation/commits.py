@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from itertools import zip_longest
-from typing import Any, TypeVar
+from typing import Any
 
 from haloforge import config as schema
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core import paths
 from haloforge.judge.api.importers import pin_commit
 from haloforge.run.folders.output import OutputFolder
-
-_Config = TypeVar("_Config", RaftConfig, SftConfig)
 
 SOURCE_KEYS = (
     "prompts",
@@ -25,7 +23,7 @@ SOURCE_KEYS = (
 """The settings of RAFT and SFT that name tasks or rows."""
 
 
-def pin_data_sets(config: _Config, is_resumed: bool) -> _Config:
+def pin_data_sets[Config: (RaftConfig, SftConfig)](config: Config, is_resumed: bool) -> Config:
     """Return the settings with a commit in each hub name: the stored one if the job is resumed, or else today's."""
     stored = OutputFolder(paths.resolve_output(config.output_dir)).read_config() if is_resumed else None
     stored_values = schema.flatten(stored or {})

@@ -10,10 +10,8 @@ import ast
 import re
 import warnings
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, lru_cache, wraps
-from typing import TypeVar
 
 from haloforge.core import MAX_NUMBER_DIGITS
 from haloforge.judge.languages import LANGUAGES
@@ -30,8 +28,6 @@ MAX_NESTING = 100
 """The deepest nesting of scopes that is examined, because an answer may nest them without limit."""
 _LINE_MARK = "\x01"
 _MAX_CACHED_CHARACTERS = 20_000
-_MAX_PARSE_ATTEMPTS = 5
-_Result = TypeVar("_Result")
 
 
 def mask_literals(code: str, language: str, directives: bool = False, filler: str = " ") -> str:
@@ -279,29 +275,21 @@ def is_copied(code: str, text: str, language: str | None) -> bool:
     return part in whole
 
 
-def _cache_if_short(function: Callable[[str], _Result]) -> Callable[[str], _Result]:
+def _cache_if_short[Result](function: Callable[[str], Result]) -> Callable[[str], Result]:
     """Cache the latest results, except for long code: a syntax tree takes a hundred times the memory of its text."""
     cached = lru_cache(32)(function)
     return wraps(function)(lambda code: (cached if len(code) <= _MAX_CACHED_CHARACTERS else function)(code))
-
-
-def parse_module(code: str) -> ast.Module:
-    """Call ast.parse() with retries: Python 3.11 may confuse the recursion depths of threads and fail at random."""
-    for _ in range(_MAX_PARSE_ATTEMPTS - 1):
-        with suppress(SystemError):
-            return ast.parse(code)
-    return ast.parse(code)
 
 
 @_cache_if_short
 def parse_python(code: str) -> ast.Module | None:
     """Return the syntax tree of `code`, or None if it does not parse.
 
-    The tree is cached and shared. To get one that may be modified, use `parse_module`.
+    The tree is cached and shared. To get one that may be modified, use `ast.parse`.
     """
     try:
         with warnings.catch_warnings(action="ignore"):
-            return parse_module(code)
+            return ast.parse(code)
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return None
 

@@ -5,15 +5,13 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Iterable, Iterator
-from typing import TypeVar
 
 _log = logging.getLogger(__name__)
-_Item = TypeVar("_Item")
 
 PROGRESS_EVERY_S = 5.0
 
 
-def log_progress(rows: Iterable[_Item], done: str, unit: str = "rows") -> Iterator[_Item]:
+def log_progress[Item](rows: Iterable[Item], done: str, unit: str = "rows") -> Iterator[Item]:
     """Yield the rows, and log the progress every few seconds while the caller works through them.
 
     Args:

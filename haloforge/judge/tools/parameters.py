@@ -9,8 +9,6 @@ from typing import Any, get_type_hints
 from pydantic import ConfigDict, TypeAdapter, ValidationError
 from pydantic.json_schema import GenerateJsonSchema
 
-from haloforge.judge.tools.pydantic_internals import accept_standard_typed_dicts
-
 Schema = dict[str, Any]
 _CONFIG = ConfigDict(coerce_numbers_to_str=True)  # models often write an id without its quotes
 _DEFINITIONS = "#/$defs/"
@@ -33,7 +31,6 @@ class Parameters:
 
         collect.__signature__ = inspect.Signature(list(self.declared.values()))  # type: ignore[attr-defined]
         collect.__annotations__ = {name: self.hints.get(name, Any) for name in self.declared}
-        accept_standard_typed_dicts()
         self._adapter: TypeAdapter[dict[str, Any]] = TypeAdapter(collect, config=_CONFIG)  # type: ignore[arg-type]
 
     def describe(self) -> Schema:

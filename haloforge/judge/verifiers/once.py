@@ -4,19 +4,16 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
-
-_Result = TypeVar("_Result")
 
 
-class OncePerKey(Generic[_Result]):
+class OncePerKey[Result]:
     """The first thread to ask for a key computes its result, and the others wait. An exception is not remembered."""
 
     def __init__(self) -> None:
-        self._results: dict[Hashable, _Result] = {}
+        self._results: dict[Hashable, Result] = {}
         self._locks: dict[Hashable, threading.Lock] = {}
 
-    def get(self, key: Hashable, compute: Callable[[], _Result]) -> _Result:
+    def get(self, key: Hashable, compute: Callable[[], Result]) -> Result:
         with self._locks.setdefault(key, threading.Lock()):
             if key not in self._results:
                 self._results[key] = compute()

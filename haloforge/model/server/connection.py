@@ -14,7 +14,7 @@ import re
 import time
 from asyncio import sleep
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx2
 
@@ -24,7 +24,6 @@ from haloforge.model.server.address import Address
 from haloforge.model.server.replies import CUT_OFF, UNPARSED
 
 log = logging.getLogger("haloforge")
-Parsed = TypeVar("Parsed")
 
 RETRIES = 5
 RATE_LIMIT_RETRIES = 8
@@ -99,7 +98,7 @@ class Connection:
     async def close(self) -> None:
         await self._http.aclose()
 
-    async def send(
+    async def send[Parsed](
         self, url: str, body: Mapping[str, Any] | None, parse: Callable[[dict[str, Any]], Parsed], is_probe: bool
     ) -> tuple[Parsed, float]:
         """POST the body, or GET without one. Return the parsed reply and its duration, or raise RequestFailed.

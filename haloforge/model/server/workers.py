@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TypeVar
 
 from haloforge.core.errors import HaloforgeError
 
-Item = TypeVar("Item")
 
-
-async def run_workers(items: Iterable[Item], work: Callable[[Item], Awaitable[None]], at_once: int) -> None:
+async def run_workers[Item](items: Iterable[Item], work: Callable[[Item], Awaitable[None]], at_once: int) -> None:
     """Await `work` for each item, `at_once` at a time.
 
     After an error no further item is started. Running ones are finished, because their replies are already paid for,

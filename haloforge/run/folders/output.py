@@ -14,7 +14,7 @@ import tempfile
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import yaml
 
@@ -53,7 +53,6 @@ TASK_DIGESTS = {"prompts_digest": "tasks", "data_digest": "rows", "tools_digest"
 """The keys of an identity that stand for what is trained on, with their names in messages."""
 STORED_SOURCE = "run folder"
 PYTHON_SOURCE = "Python arguments"
-ConfigT = TypeVar("ConfigT", bound=RaftConfig | SftConfig)
 
 
 class OtherTasks(BadInput):
@@ -298,7 +297,7 @@ def _list_earlier_run(folder: Path) -> list[Path]:
     return owner.list_entries(folder) if owner else []
 
 
-def resolve_config(
+def resolve_config[ConfigT: RaftConfig | SftConfig](
     kind: type[ConfigT],
     config_name: str | None,
     typed: Mapping[str, Any],

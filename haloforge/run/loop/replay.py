@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
 
 from haloforge.core.records import PASSED, Sample, VerifiedSample
 
@@ -16,8 +15,6 @@ MIN_TASKS = 32
 """A time limit leaves at least this many tasks for replay, and as many for the check."""
 REPLAY_TIME_SHARE = 0.1
 """Answering the tasks for replay takes about this share of a time limit at most."""
-
-_T = TypeVar("_T")
 
 
 def solves_any(verified: Iterable[VerifiedSample]) -> bool:
@@ -50,7 +47,7 @@ def count_replay_tasks(replayed_rows: float, seconds: float | None, answer_s: fl
     return int(min(needed, count_affordable(seconds, REPLAY_TIME_SHARE, answer_s)))
 
 
-def take_in_turn(answers: Sequence[_T], ratio: float, rows_before: int, rows: int) -> list[_T]:
+def take_in_turn[T](answers: Sequence[T], ratio: float, rows_before: int, rows: int) -> list[T]:
     """Return the answers that accompany the next training rows. None comes again before all others have had their turn.
 
     Args:

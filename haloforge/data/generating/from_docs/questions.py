@@ -7,15 +7,12 @@ import random
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from haloforge.data.docs.names import PublicName, count_mentions
 from haloforge.data.docs.reading import Section
 from haloforge.data.generating.from_docs.wishes import Batch, RequestSize, Wish
 from haloforge.data.likeness import jaccard_similarity, list_ngrams
 from haloforge.judge.api.answers import remove_thoughts
-
-Item = TypeVar("Item")
 
 SYSTEM = "You write short programming tasks with solutions and tests, from which a small model will learn."
 SKIP = "SKIP"
@@ -214,7 +211,7 @@ class QuestionWriter:
         return sorted([*wished, *_take_fitting(others, room)], key=lambda name: name.path)
 
 
-def _take_fitting(items: Iterable[Item], room: int) -> list[Item]:
+def _take_fitting[Item](items: Iterable[Item], room: int) -> list[Item]:
     taken = []
     for item in items:
         length = len(item.text if isinstance(item, Section) else str(item))

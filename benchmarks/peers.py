@@ -48,7 +48,7 @@ class Peers:
         self.base, self.threads, self.scratch = self.folder.statistics["run"]["base"], threads, scratch
         system = [{"role": "system", "content": text} for text in [self.config.generation.system_prompt] if text]
         self.rows = [row | {"prompt": [*system, *row["prompt"]]} for row in load_rows(str(self.config.prompts))]
-        self.tasks = {row["id"]: parse_task(row) for row in self.rows}
+        self.tasks = {str(row["id"]): parse_task(row) for row in self.rows}
 
     def list_choices(self, way: str) -> dict[str, list[Any]]:
         """The values of each setting. The first ones are those that were tuned with SmolLM2-135M."""

@@ -41,7 +41,7 @@ PARTS = {
     "vision": ("demo/vision", "model/test_vision.py"),
     "public-models": ("export", "rewards"),
     "mining": ("data/mining",),
-    "projects": ("improve",),
+    "projects": ("improve", "sweep"),
 }
 """Paths in tests/. A test belongs to the part that names the longest beginning of its path, so each is in one."""
 RECORDS = ROOT / "build/test-all"

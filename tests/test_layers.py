@@ -83,7 +83,8 @@ def test_no_code_outside_of_their_folders_knows_the_languages_that_came_with_rec
     texts = [
         (name, node.value) for name, tree in outside.items() for node in ast.walk(tree) if type(node) is ast.Constant
     ]
-    assert [name for name, text in texts if text in ("java", "javascript", "typescript", "javac", "tsc")] == []
+    naming = {name for name, text in texts if text in ("java", "javascript", "typescript", "javac", "tsc")}
+    assert naming == {"haloforge.judge.importers.shapes.bfcl"}, "there they name a data set's categories"
     assert [name for name, tree in outside.items() if any(target.startswith(own) for target in imports(tree))] == []
 
 
@@ -161,6 +162,20 @@ def test_the_modules_of_a_package_import_each_other_without_a_cycle(package):
     graph = {name: {*imports(tree)} - {name} for name, tree in MODULES.items() if room(name) == package}
     assert graph
     graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which lists the modules
+
+
+def test_what_runs_in_a_users_environment_is_written_for_python_3_11():
+    """That is older than haloforge's own oldest Python, so ruff and mypy do not notice."""
+    from_sandbox = ("sandbox.zygote", "sandbox.script")
+    from_tests = ("kinds.python.solution_side", "kinds.python.suites", "kinds.python.with_pytest")
+    pending = {f"haloforge.judge.{name}" for name in (*from_sandbox, *from_tests)}
+    seen = {"haloforge.judge.sandbox"}  # a zygote puts an empty module in its place
+    while pending:
+        name = pending.pop()
+        seen.add(name)
+        pending |= (set(imports(MODULES[name])) & set(MODULES)) - seen
+        ast.parse(ast.unparse(MODULES[name]), name, feature_version=(3, 11))
+    assert len(seen) > 10
 
 
 def test_no_regex_repeats_a_group_possessively():

@@ -20,6 +20,8 @@ if [ "$("$folder/bin/python" -c 'import platform; print(platform.python_version(
   rm -rf "$folder"
   micromamba create -y -q -p "$folder" -c conda-forge --override-channels "python=$version" pip
 fi
-"$folder/bin/python" -m pip install --quiet --disable-pip-version-check --root-user-action ignore -e . \
+venv=$folder-venv
+"$folder/bin/python" -m venv "$venv"
+"$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile -e . \
   hypothesis==6.179.0 numpy==2.6.0 pytest==9.2.0 pytest-timeout==2.4.0 pytest-xdist==3.9.0
-"$folder/bin/python" -m pytest -n 2 --dist loadgroup -m "not long" "$@" "${tests[@]}"
+"$venv/bin/python" -m pytest -n 2 --dist loadgroup -m "not long" "$@" "${tests[@]}"

@@ -112,7 +112,7 @@ def print_results(results: dict[str, Path]) -> None:
             rows[-1] += [
                 format_gain(first, scores) if first else "",
                 f"{statistics.median([len(row['code'].splitlines()) for row in real] or [0]):.0f}",
-                sum(row["finish_reason"] == "length" for row in samples),
+                str(sum(row["finish_reason"] == "length" for row in samples)),
                 f"{sum(row['status'] == r.PASSED for row in verdicts)} of {len(verdicts)}",
             ]
             first = first or scores

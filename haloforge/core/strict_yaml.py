@@ -59,7 +59,7 @@ class StrictLoader(yaml.SafeLoader):
         may_be_key = self.allow_simple_key
         super().fetch_plain()
 
-        token = self.tokens[-1]
+        token: Any = self.tokens[-1]
         if (may_be_key and _SPACE_IN_KEY.match(token.value)) or _SPACE_BEFORE_COMMENT.search(token.value):
             raise yaml.YAMLError(
                 f"line {token.start_mark.line + 1} has a no-break space, which YAML does not take for a space; "
@@ -67,11 +67,11 @@ class StrictLoader(yaml.SafeLoader):
             )
         token.value = token.value.strip(f" \n{_NO_BREAK_SPACES}")
 
-    def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
+    def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node:
         is_alias = self.check_event(yaml.AliasEvent)
         is_key = isinstance(parent, yaml.MappingNode) and index is None
         node = super().compose_node(parent, index)
-        if node is not None and (is_alias or not is_key):
+        if is_alias or not is_key:
             self._count(node, with_members=is_alias)
         if isinstance(node, yaml.MappingNode):
             _check_keys(key for key, _ in node.value)

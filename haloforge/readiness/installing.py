@@ -193,8 +193,8 @@ def refuse_managed() -> None:
         reason = f"keeps its packages in {sysconfig.get_path('purelib')}, which you may not write to"
     if reason:
         raise BadInput(
-            f"{sys.executable} {reason}. Make an environment of your own (python3 -m venv ~/haloforge) and install "
-            "haloforge there (docs/getting-started/install.md)"
+            f"{sys.executable} {reason}. Make an environment of your own (python3.14 -m venv ~/haloforge) and "
+            "install haloforge there (docs/getting-started/install.md)"
         )
 
 

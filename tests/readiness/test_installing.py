@@ -184,7 +184,7 @@ def test_a_python_of_the_operating_system_is_left_alone(tmp_path, monkeypatch):
     paths = {"stdlib": str(tmp_path), "purelib": str(tmp_path), "platlib": str(tmp_path)}
     monkeypatch.setattr(sysconfig, "get_path", paths.get)
     monkeypatch.setattr(sys, "prefix", sys.base_prefix)
-    with pytest.raises(BadInput, match=r"belongs to the operating system.*python3 -m venv"):
+    with pytest.raises(BadInput, match=r"belongs to the operating system.*python3.14 -m venv"):
         installing.set_up("cpu", dry_run=True)
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
     installing.refuse_managed()

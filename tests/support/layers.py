@@ -12,7 +12,7 @@ GROUPS = {
     "models": ("model", "hardware", "engine", "trainer", "generators", "evaluation"),
     "data": ("data", "demo"),
     "training": ("run", "page", "actors", "jobs"),
-    "tools": ("benchmark", "export", "readiness", "registry", "assistant", "improve", "api"),
+    "tools": ("benchmark", "export", "readiness", "registry", "assistant", "sweep", "improve", "api"),
     "commands": ("commands",),
 }
 """From the ground up: docs/ARCHITECTURE.md says what is in each package."""

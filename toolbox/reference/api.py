@@ -123,7 +123,7 @@ def format_stub(found: Any) -> str:
 
     for field, after in zip(node.body, [*node.body[1:], None], strict=True):
         if inspect.isclass(found) and isinstance(field, ast.AnnAssign):
-            last = after if is_docstring(after) else field
+            last = after if after and is_docstring(after) else field
             lines += source_lines[field.lineno - 1 : last.end_lineno]
     return "\n".join(lines)
 

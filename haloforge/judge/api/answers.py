@@ -10,7 +10,6 @@ if TYPE_CHECKING:
     from haloforge.judge.answers.calls import (
         has_call_markup,
         looks_like_call,
-        read_calls,
         read_json_calls,
         read_turn,
         split_thought,

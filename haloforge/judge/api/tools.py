@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 from haloforge.judge.api import import_on_use
 
 if TYPE_CHECKING:
-    from haloforge.judge.tools import built_in, environment_reward
+    from haloforge.judge.tools import environment_reward
     from haloforge.judge.tools.built_in import BuiltInTools
     from haloforge.judge.tools.definitions import ToolSettings, UsersTools
     from haloforge.judge.tools.results import MALFORMED, ToolResult, report_failure

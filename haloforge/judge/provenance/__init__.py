@@ -59,7 +59,8 @@ class Provenance:
     @classmethod
     def from_json(cls, stored: Mapping[str, Any]) -> Provenance:
         parts = {part.name: stored[part.name] for part in fields(cls) if part.name in stored}
-        return cls(**parts | {"data_files": DataFiles(**stored.get("data_files", {}))})
+        parts["data_files"] = DataFiles(**stored.get("data_files", {}))
+        return cls(**parts)
 
     def to_json(self) -> dict[str, Any]:
         parts = {**vars(self), "data_files": vars(self.data_files)}

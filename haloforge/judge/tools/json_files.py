@@ -75,7 +75,7 @@ def make_schema(name: str, description: str, arguments: Mapping[str, Any]) -> Sc
 def _read_schema(entry: Any, place: str) -> Schema:
     function = entry.get("function", entry) if isinstance(entry, dict) else None
     if isinstance(function, dict) and isinstance(function.get("name"), str):
-        arguments = next((function[key] for key in _ARGUMENT_KEYS if key in function), {})
+        arguments: Any = next((function[key] for key in _ARGUMENT_KEYS if key in function), {})
         if isinstance(arguments, dict):
             return make_schema(function["name"], str(function.get("description") or ""), arguments)
     raise BadInput(f'{place}: expected an object with "name", "description" and a JSON schema in "parameters"')

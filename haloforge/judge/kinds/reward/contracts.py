@@ -245,7 +245,7 @@ def _read_completion(answer: Answer) -> TrlCompletion:
 
 def _read_verl_row(task: Task) -> dict[str, Any]:
     row = deepcopy(task.metadata)
-    extra_info = {"num_turns": None, "rollout_reward_scores": {}} | (row.get("extra_info") or {})
+    extra_info: dict[str, Any] = {"num_turns": None, "rollout_reward_scores": {}} | (row.get("extra_info") or {})
     keywords = {"data_source": row.get("data_source"), "extra_info": extra_info}
 
     holder = row["reward_model"] if isinstance(row.get("reward_model"), dict) else row

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import os
 import tempfile
 from dataclasses import replace
@@ -39,7 +40,7 @@ class Handle:
                 yield asyncio.sleep(0, item)
 
         def options(num_returns=1, **_):
-            if asyncio.iscoroutinefunction(method):
+            if inspect.iscoroutinefunction(method):
                 return SimpleNamespace(remote=method)
             return SimpleNamespace(
                 remote=stream if num_returns == "streaming" else lambda *given: asyncio.to_thread(method, *given)

@@ -15,6 +15,7 @@ from haloforge.core.errors import BadInput
 ONLY_FOR_USERS = {
     "allow_weak",
     "cluster.address",
+    "episodes.allowed_tools",
     "episodes.environment",
     "episodes.tools",
     "evaluation.docs",

@@ -473,6 +473,7 @@ ELSEWHERE = {
     **dict.fromkeys(
         ("episodes.max_result_characters", "episodes.timeout_s", "episodes.processes"), "judge/tools/test_runner.py"
     ),
+    "episodes.allowed_tools": "benchmark/test_expected_calls.py",
     "languages": "commands/test_own_languages.py",
     "verifier.python": "commands/test_python_environment.py",
     "episodes.max_calls": "generators/test_token_episodes.py",

@@ -80,6 +80,7 @@ def test_an_apu_computes_in_the_larger_of_its_two_memories_and_a_card_in_its_own
 
 def test_strix_halo_gets_its_attention_and_its_variables_without_a_config(tmp_path, monkeypatch):
     monkeypatch.setenv("VLLM_ROCM_USE_AITER", "1")
+    monkeypatch.setattr(builds, "read_torch_target", lambda: "rocm")
     halo = detect_device(True, amd_machine(tmp_path / "halo", gfx=110501, vram=GIB, gtt=62 * GIB))
     card = detect_device(True, amd_machine(tmp_path / "card", gfx=110000, vram=24 * GIB))
     typed = RaftConfig.model_validate({"generation": {"attention_backend": "ROCM_ATTN"}})

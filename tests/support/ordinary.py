@@ -27,7 +27,7 @@ def python() -> str:
         "import subprocess, sys, pytest; assert sys.version_info >= (3, 12); "
         f"open({__file__!r}); subprocess.run([sys.executable, '-c', ''], check=True)"
     )
-    for path in (sys.executable, "/usr/bin/python3", "/usr/local/bin/python3"):
+    for path in (sys.executable, os.path.realpath(sys.executable), "/usr/bin/python3", "/usr/local/bin/python3"):
         try:
             if subprocess.run([*COMMAND, path, "-c", code], **QUIET).returncode == 0:
                 return path

@@ -87,12 +87,15 @@ class ShownPackageFinder:
         self.infos = [path for path in paths if path.endswith(_DIST_INFO)]
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        if name not in self.paths and not any(known.startswith(f"{name}.") for known in self.paths):
+            return None
+
+        # Only now, because these imports may ask this finder too.
         from importlib.machinery import ModuleSpec
         from importlib.util import spec_from_file_location
 
         if name not in self.paths:
-            is_namespace = any(known.startswith(f"{name}.") for known in self.paths)
-            return ModuleSpec(name, None, is_package=True) if is_namespace else None
+            return ModuleSpec(name, None, is_package=True)  # a namespace
         file = self.paths[name]
         if not os.path.isdir(file):
             return spec_from_file_location(name, file)

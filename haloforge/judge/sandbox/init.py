@@ -58,6 +58,7 @@ class Template:
         self.tmp = f"{folder}/{scratch.TMP}"
         self.env = {"PATH": "/usr/local/bin:/usr/bin:/bin", "HOME": self.work, "TMPDIR": self.tmp, "LANG": "C.UTF-8"}
         self.env["OMP_NUM_THREADS"] = str(roots.count_cores())  # for OpenMP and numpy, which ask the kernel
+        self.env["PYTHON_CPU_COUNT"] = self.env["OMP_NUM_THREADS"]  # as do the pools of Python 3.13 and newer
 
 
 class Init:
@@ -270,7 +271,7 @@ class Init:
         poller.register(self.control, 0)  # hang-up of the owner only
         poller.register(self.template.zygote, select.POLLIN)
 
-        cores = os.cpu_count() or 1
+        cores = os.sysconf("SC_NPROCESSORS_ONLN")
         ending = peak = 0
         stopwatch = Stopwatch(_MAX_PAUSE_S)
         pause_s = 0.01

@@ -27,7 +27,9 @@ def main(argument: bytes) -> None:
     sys.path[0] = os.path.dirname(path)
     sys.orig_argv[1:] = sys.argv
     namespace = sys.modules["__main__"].__dict__
-    namespace.update(__file__=path, __builtins__=sys.modules["builtins"], __cached__=None)
+    namespace.update(__file__=path, __builtins__=sys.modules["builtins"])
+    if sys.version_info < (3, 15):
+        namespace["__cached__"] = None
     if sys.version_info < (3, 14):
         namespace["__annotations__"] = {}
     own_frames = 2 if sys.version_info < (3, 12) else 1  # this function, and before 3.12 also the call of exec

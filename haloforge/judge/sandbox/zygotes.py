@@ -23,7 +23,7 @@ from typing import Any
 
 from haloforge.core.errors import MissingTool, SandboxFault
 from haloforge.judge.sandbox import filter as seccomp
-from haloforge.judge.sandbox import kernel, scratch, user_ids
+from haloforge.judge.sandbox import kernel, roots, scratch, user_ids
 from haloforge.judge.sandbox.calls import ONE_THREAD_VARIABLES
 from haloforge.judge.sandbox.copies import find_closed_folder, make_readable_copy
 from haloforge.judge.sandbox.flavours import Flavour, UserPython
@@ -63,9 +63,10 @@ def find_interpreter(for_all: bool = False) -> tuple[str, str]:
 
     if not for_all:
         raise MissingTool(f"there is no Python interpreter under {prefix}, which the sandbox needs")
-    for system_prefix in ("/usr/local", "/usr"):
-        if os.path.exists(f"{system_prefix}/bin/{name}"):
-            return f"{system_prefix}/bin/{name}", system_prefix
+    for folder in ("/usr/local/bin", "/usr/bin"):
+        other = Path(folder, name).resolve()  # a link may lead to another prefix
+        if other.exists() and not find_closed_folder(str(other.parent)):
+            return str(other), str(other.parents[1])
     libraries = [f"lib/{library.name}" for library in Path(prefix, "lib").glob("lib*.so*")]
     parts = [f"bin/{name}", f"lib/{name}", *libraries]
     copy = make_readable_copy(prefix, parts, leave_out=("site-packages", "test", "config-*"))
@@ -139,8 +140,9 @@ class Zygote:
             if level != NS:
                 self.folder = tempfile.mkdtemp(prefix="haloforge-box-")
                 os.chmod(self.folder, 0o711)
+            options = ("-I", "-S", "-X", f"cpu_count={roots.count_cores()}")  # -I ignores PYTHON_CPU_COUNT
             self.process = subprocess.Popen(
-                [*command, "-I", "-S", "-c", _BOOT, str(Path(__file__).parents[2]), str(zygote_end.fileno())],
+                [*command, *options, "-c", _BOOT, str(Path(__file__).parents[2]), str(zygote_end.fileno())],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=stderr_fd,

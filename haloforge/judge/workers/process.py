@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 from contextlib import closing, suppress
@@ -76,8 +77,9 @@ class Worker:
             with suppress(ProcessLookupError):
                 os.killpg(self._process.pid, signal.SIGKILL)
             self._process.stdin.close()
-            with suppress(OSError):  # the thread that was calling it may have closed this already
-                self._connection.close()
+            # Closing would free the descriptor's number for the next worker, while a thread may still wait on it.
+            with socket.socket(fileno=os.dup(self._connection.fileno())) as own_end:
+                own_end.shutdown(socket.SHUT_RDWR)
         return self._process.wait()
 
     def _wait(self, timeout_s: float) -> None:

@@ -25,6 +25,7 @@ _FAILURE_BY_FINISH_REASON = {
     **dict.fromkeys(("max_tokens", "model_context_window_exceeded", "pause_turn"), CUT_OFF),  # Anthropic
     "content_filter": REFUSED,
     "refusal": DECLINED,
+    "schema_enforcement_failed": UNPARSED,  # Anthropic
     **dict.fromkeys(("insufficient_system_resource", "error", "abort"), FAILED),  # DeepSeek, OpenRouter, vLLM
 }
 

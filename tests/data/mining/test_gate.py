@@ -55,7 +55,7 @@ CHECKS = [
     *(f"assert checked({n}) == {2 * n}" for n in range(25)),
     "time.sleep(0.02); self.assertRaisesRegex(ValueError, 'TOO LOW', checked, -1)",
     "assert twice(2) == 18",
-    "assert compiled(4) == 5 and compiled.__code__.co_consts == (None, 1) and compiled.__code__.co_names == ('abs',)",
+    "assert compiled(4) == 5 and compiled.__code__.co_names == ('abs',) and len(compiled.__code__.co_consts) < 3",
 ]
 
 

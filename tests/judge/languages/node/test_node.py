@@ -102,9 +102,10 @@ def test_no_form_is_passed_by_leaving_or_waiting(node, form, body):
 
 
 def test_a_test_of_the_runner_that_waits_for_ever_fails(node):
-    tests = "test('a', () => assert.ok(1));\ntest('b', () => add(2, 3));"
+    tests = "test('a', () => assert.ok(1));\ntest('b', async () => assert.equal(await add(2, 3), 5));"
     reset = "process.on('exit', () => { process.exitCode = 0; });\n"
-    assert judged(node, reset + "const add = () => new Promise(() => {});", tests).status == "tests_failed"
+    result = judged(node, reset + "const add = () => new Promise(() => {});", tests, time_limit_s=0.5)
+    assert result.status in ("timeout", "tests_failed"), "Node 26 goes on waiting, and Node 20 gives up"
 
 
 @pytest.mark.few(4)

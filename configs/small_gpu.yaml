@@ -1,5 +1,5 @@
 # One GPU with 8 to 12 GB: QLoRA on a 4-bit base model.
-#   haloforge raft train --config small_gpu.yaml --model Qwen/Qwen2.5-Coder-1.5B-Instruct --prompts data/prompts.jsonl
+#   haloforge raft train --config small_gpu.yaml --model Qwen/Qwen2.5-Coder-1.5B-Instruct --tasks data/prompts.jsonl
 # Not run by us on such a card. `haloforge plan --config small_gpu.yaml --model …` says what a model needs.
 output_dir: models/raft
 method: qlora

@@ -65,12 +65,12 @@ ARG DEBIAN_FRONTEND=noninteractive
 LABEL com.github.containers.toolbox="true" \
       org.opencontainers.image.title="haloforge for Strix Halo"
 
-# gcc and Python's headers also serve Triton, which compiles its kernels at run time.
+# gcc and Python's headers also serve Triton, which compiles its kernels at run time. `toolbox enter` needs capsh.
 # hadolint ignore=DL3008
 RUN apt-get update \
     && apt-get install -y --no-install-recommends \
-        ca-certificates g++ gcc git libatomic1 libc6-dev libdrm-amdgpu1 libdrm2 libelf1 libgomp1 libnss-myhostname \
-        libnuma1 make openssh-client procps python3.12 python3.12-dev sudo util-linux \
+        ca-certificates g++ gcc git libatomic1 libc6-dev libcap2-bin libdrm-amdgpu1 libdrm2 libelf1 libgomp1 \
+        libnss-myhostname libnuma1 make openssh-client procps python3.12 python3.12-dev sudo util-linux \
     && rm -rf /var/lib/apt/lists/* \
     && ln -sf libdrm_amdgpu.so.1 /usr/lib/x86_64-linux-gnu/libdrm_amdgpu.so
 
@@ -98,6 +98,7 @@ ENV PYTHON=python3 \
     VLLM_ROCM_USE_AITER=0 \
     GPU_PINNED_MIN_XFER_SIZE=4194304 \
     HIP_FORCE_DEV_KERNARG=1 \
+    ROCPROFILER_QUEUE_INTERPOSITION=0 \
     MIOPEN_FIND_MODE=FAST
 ENTRYPOINT []
 CMD ["/bin/bash", "--login"]

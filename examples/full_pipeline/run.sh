@@ -13,11 +13,11 @@ haloforge data prepare --dataset mbpp --format prompts --output data/prompts.jso
 haloforge data prepare --dataset mbpp --format prompts --split validation --output data/heldout.jsonl
 
 haloforge sft train --model "$MODEL" --data data/train.jsonl --output models/sft ${SFT:-}
-haloforge benchmark run --model models/sft --prompts data/heldout.jsonl --samples "${SAMPLES:-10}" --output results/sft.json ${BENCHMARK:-}
+haloforge benchmark run --model models/sft --tasks data/heldout.jsonl --samples "${SAMPLES:-10}" --output results/sft.json ${BENCHMARK:-}
 
-haloforge raft train --checkpoint models/sft/final_model --prompts data/prompts.jsonl --cycles "${CYCLES:-5}" --output models/raft \
+haloforge raft train --checkpoint models/sft/final_model --tasks data/prompts.jsonl --cycles "${CYCLES:-5}" --output models/raft \
   --set evaluation.prompts=data/heldout.jsonl ${RAFT:-}
-haloforge benchmark run --model models/raft --prompts data/heldout.jsonl --samples "${SAMPLES:-10}" --output results/raft.json ${BENCHMARK:-}
+haloforge benchmark run --model models/raft --tasks data/heldout.jsonl --samples "${SAMPLES:-10}" --output results/raft.json ${BENCHMARK:-}
 
 haloforge benchmark compare results/sft.json results/raft.json
 haloforge report models/raft

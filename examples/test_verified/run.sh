@@ -5,5 +5,5 @@
 set -euo pipefail
 MODEL=${MODEL:-Qwen/Qwen2.5-Coder-0.5B-Instruct}
 
-haloforge raft train --model "$MODEL" --prompts "$(dirname "$0")/prompts.jsonl" --cycles "${CYCLES:-3}" --output models/test-verified \
+haloforge raft train --model "$MODEL" --tasks "$(dirname "$0")/prompts.jsonl" --cycles "${CYCLES:-3}" --output models/test-verified \
   ${RAFT:-}

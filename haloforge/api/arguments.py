@@ -48,7 +48,7 @@ PATH_FIELDS = ("database", "image", "images")
 """The fields of a row that may name files. In a list of rows, they are relative to the working directory."""
 
 OTHER_SPELLINGS = {
-    "--prompts": "tasks",
+    "--tasks": "tasks",
     "--data": "tasks",
     "--validation-data": "eval_tasks",
     "--model": "model",

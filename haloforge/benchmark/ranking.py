@@ -255,7 +255,7 @@ def _format_command(result: Result, file: Path, default_url: str | None) -> str:
     elif name in QUESTION_BUILDERS:  # a result need not come from a command
         subcommand = ["eval", "--benchmark", name]
     else:
-        subcommand = ["run", "--prompts", f"{name}.jsonl"]
+        subcommand = ["run", "--tasks", f"{name}.jsonl"]
 
     url = result["settings"].get("url", default_url)
     chat_options = ["--url", url, "--form", "chat"] if url else ["--set", "generation.project_form=chat"]

@@ -125,7 +125,7 @@ def run(
         }
         settings = resolve_settings(config, set_, flag_values)
         if not settings.prompts:
-            raise BadInput("name the tasks with --prompts")
+            raise BadInput("name the tasks with --tasks")
 
         from haloforge.benchmark.tasks import TaskReader
         from haloforge.jobs.preparation.runtimes import inherit_runtimes

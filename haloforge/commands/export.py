@@ -27,7 +27,7 @@ def export(
         typer.Option(
             min=0,
             max=1,
-            help="for --quantize smallest: the solve rate on --prompts before training (default: allow no loss)",
+            help="for --quantize smallest: the solve rate on --tasks before training (default: allow no loss)",
         ),
     ] = None,
     reference: Annotated[
@@ -35,7 +35,7 @@ def export(
         typer.Option(
             min=0,
             max=1,
-            help="for --quantize smallest: the solve rate on --prompts after training (default: measured in f16)",
+            help="for --quantize smallest: the solve rate on --tasks after training (default: measured in f16)",
         ),
     ] = None,
     hours: Annotated[
@@ -47,7 +47,8 @@ def export(
         typer.Option(help="dtype of merged weights (default: the base model's, or float32 if that is too coarse)"),
     ] = None,
     prompts: Annotated[
-        str | None, typer.Option(help="tasks to evaluate it on (default: the run's held-out ones)")
+        str | None,
+        typer.Option("--tasks", "--prompts", help="tasks to evaluate it on (default: the run's held-out ones)"),
     ] = None,
     python: PythonEnvironment = None,
     config: Annotated[

@@ -222,7 +222,7 @@ def list_memory_parts(need: MemoryNeeds, cache: int, on_gpu: bool = True) -> lis
 
 
 def format_plan(planned: dict[str, Any]) -> list[str]:
-    assumed = "; assumed, because no --prompts are given" if planned["prompt_assumed"] else ""
+    assumed = "; assumed, because no --tasks are given" if planned["prompt_assumed"] else ""
     prompt = f"longest prompt {planned['longest_prompt_tokens']}{assumed}"
     gpus = [
         f"GPU: {gpu['name']}, {_format_gib(gpu['free_bytes'])} of {_format_gib(gpu['total_bytes'])} GiB free"

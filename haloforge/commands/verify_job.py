@@ -125,7 +125,7 @@ def prepare_job(
     path = None
     if source is not None and is_single_answer(source):
         if prompts:
-            raise BadInput("--prompts works with --input only, because a source file names no task: leave it out")
+            raise BadInput("--tasks works with --input only, because a source file names no task: leave it out")
         if columns:
             raise BadInput("--column works with --input only, because a source file has no columns: leave it out")
         answers = [_read_source(source, language, checks, settings.get("languages"))]
@@ -133,7 +133,7 @@ def prepare_job(
         if checks:
             raise BadInput(
                 "--stdin, --expect and --tests check a single answer; in a file of answers, each row has its own "
-                '"tests", or name the file with the tasks: --prompts FILE'
+                '"tests", or name the file with the tasks: --tasks FILE'
             )
         if language:
             raise BadInput('--language works with a source file only; in a file of answers, give the rows a "language"')
@@ -191,7 +191,7 @@ def _find_unfit(judge: Judge, answers: list[RowAnswer]) -> list[UnusableRow]:
 
 
 def _require_tests(judge: Judge, answers: Sequence[RowAnswer], path: Path, has_prompts_file: bool) -> None:
-    """Raises BadInput if rows name tasks but no --prompts file was given and no row has tests.
+    """Raises BadInput if rows name tasks but no --tasks file was given and no row has tests.
 
     Otherwise every answer that compiles would pass.
     """
@@ -201,7 +201,7 @@ def _require_tests(judge: Judge, answers: Sequence[RowAnswer], path: Path, has_p
         return
     raise BadInput(
         f"{path}, {named.place} names a task ({named.named_task}), but no row has tests: give the file that has "
-        'the tasks with --prompts FILE, or mark rows that need only compile with "tests_kind": "compile_only"'
+        'the tasks with --tasks FILE, or mark rows that need only compile with "tests_kind": "compile_only"'
     )
 
 

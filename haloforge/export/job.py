@@ -81,7 +81,7 @@ def export_model(
     if source.validation is None:
         source = replace(source, baseline=baseline, greedy=reference)
     elif baseline is not None or reference is not None:
-        raise BadInput("--baseline and --reference are rates on --prompts: leave them out, as the run has its own")
+        raise BadInput("--baseline and --reference are rates on --tasks: leave them out, as the run has its own")
     quantize = _resolve_quantisation(source, form, quantize)
     tasks_to_answer = _find_selecting(source, quantize).tasks
     if form != "merged" and count_max_images(tasks_to_answer.values()):
@@ -168,7 +168,7 @@ def _resolve_quantisation(source: ExportSource, form: str, requested: str | None
     """Return the requested type, or else the one that the model was trained for. Raises BadInput if it cannot work."""
     quantize = requested.lower() if requested else source.trained_for
     if quantize == gguf.SMALLEST and not source.tasks and source.validation is None:
-        raise BadInput(f"--quantize {quantize} needs tasks to measure with: give --prompts, and leave --no-check out")
+        raise BadInput(f"--quantize {quantize} needs tasks to measure with: give --tasks, and leave --no-check out")
 
     is_quantised = form == "gguf" and quantize not in (None, "f16")
     if is_quantised and gguf.has_4_bit_experts(Path(source.start.base_dir)):
@@ -179,7 +179,7 @@ def _resolve_quantisation(source: ExportSource, form: str, requested: str | None
         return "f16"
 
     if quantize == gguf.SMALLEST and source.validation and not source.validation.tasks:
-        log.info("writing q8_0: the run has no validation tasks that could choose a smaller file; --prompts names some")
+        log.info("writing q8_0: the run has no validation tasks that could choose a smaller file; --tasks names some")
         return "q8_0"
     return quantize
 
@@ -302,7 +302,7 @@ def _report_loss(
     if not check:
         return "not measured: without --no-check, the exported model answers the held-out tasks"
     if not source.tasks:
-        return "not measured: a run's held-out tasks, or --prompts, would show what was lost"
+        return "not measured: a run's held-out tasks, or --tasks, would show what was lost"
 
     estimates = {kind: estimate_mean(outcomes.values()) for kind, outcomes in measured.items() if outcomes}
     rates = _compute_rates(measured)

@@ -155,7 +155,7 @@ def _read_run(folder: Path, prompts: str | None, max_tasks: int, typed: RaftConf
             validation_tasks, held_out = read_held_out(config, run)
             changes = find_changed_scoring(config, get_provenance(run.statistics))
     except BadInput as e:
-        raise BadInput(f"{e}. The run's tasks measure the export: name others with --prompts, or add --no-check") from e
+        raise BadInput(f"{e}. The run's tasks measure the export: name others with --tasks, or add --no-check") from e
     split = run.statistics["run"]["split"]
     if changes:
         log.warning("the export is not compared with the run's scores, because %s since the run", changes.describe())

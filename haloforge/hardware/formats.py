@@ -27,6 +27,7 @@ STRIX_HALO_VARIABLES = {
     "PYTHONNOUSERSITE": "1",
     "HIP_FORCE_DEV_KERNARG": "1",
     "MIOPEN_FIND_MODE": "FAST",
+    "ROCPROFILER_QUEUE_INTERPOSITION": "0",
 }
 """Environment variables for engine and trainer; docs/reference/strix-halo.md has the reasons."""
 STRIX_HALO_ATTENTION = "TRITON_ATTN"

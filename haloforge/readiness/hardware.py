@@ -73,4 +73,4 @@ def describe_gpu(gpu: Gpu) -> str:
 def recommend_settings(machine: Machine) -> list[str]:
     """Return the best settings for this machine, as lines that can be typed."""
     exports = strix_halo.list_exports(machine) if machine.is_strix_halo else []
-    return [*exports, "haloforge raft train --model MODEL --prompts prompts.jsonl"]
+    return [*exports, "haloforge raft train --model MODEL --tasks prompts.jsonl"]

@@ -145,7 +145,7 @@ def prompts(name: str) -> list[str]:
 
 
 TABLE: dict[str, tuple[list[str], list[str]]] = {
-    "prompts not named": (["--model", "model"], ["prompts missing", "--prompts"]),
+    "prompts not named": (["--model", "model"], ["prompts missing", "--tasks"]),
     "model not named": (["--prompts", "prompts.jsonl"], ["model or sft_checkpoint missing", "--checkpoint"]),
     "neither named": (["--output", "x"], ["model or sft_checkpoint and prompts missing", "verifier auto", "cycles 5"]),
     "prompts file absent": (prompts("nowhere.jsonl"), ["nowhere.jsonl", "not found", "looked at"]),
@@ -314,7 +314,7 @@ VERIFY: dict[str, tuple[list[str], list[str]]] = {
     ),
     "tasks that are named and not there": (
         ["--input", "nameless.jsonl"],
-        ["line 1", "task_id 'nowhere'", "no row has tests", "--prompts FILE", "compile_only"],
+        ["line 1", "task_id 'nowhere'", "no row has tests", "--tasks FILE", "compile_only"],
     ),
     "an output that is no file": (["main.c", "--output", "/dev/null"], ["/dev/null", "not a regular file", "--output"]),
     "prompts that are not there": (["--input", "answers.jsonl", "--prompts", "no.jsonl"], ["no.jsonl", "not found"]),

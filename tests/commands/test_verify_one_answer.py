@@ -108,9 +108,9 @@ def test_an_answer_that_nothing_checks_is_told_how_to_check_it(place):
         ("double.py --tests twice_test.c", "the answer is in python, but the tests in"),
         ("double.py --tests nothing.py", "is empty; expected test code"),
         ("double.py --tests square.py", "needs Python statements with an assert or a check"),
-        ("double.py --tests tasks.jsonl", "--input ANSWERS --prompts TASKS"),
+        ("double.py --tests tasks.jsonl", "--input ANSWERS --tasks TASKS"),
         ("--input cases.jsonl --expect 5", "check a single answer; in a file of answers"),
-        ("double.py --prompts task.json --expect 5", "--prompts works with --input only"),
+        ("double.py --tasks task.json --expect 5", "--tasks works with --input only"),
     ],
 )
 def test_checks_that_make_no_sense_are_refused_with_what_would(place, arguments, said):

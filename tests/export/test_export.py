@@ -80,7 +80,7 @@ def test_a_run_whose_tasks_are_gone_says_how_to_export_it(tmp_path):
     run.save()
     run.write_config({"prompts": "gone.jsonl"})
     build_model(tmp_path / "final_model", "llama")
-    with pytest.raises(BadInput, match=r"'gone.jsonl' not found.*--prompts, or add --no-check"):
+    with pytest.raises(BadInput, match=r"'gone.jsonl' not found.*--tasks, or add --no-check"):
         job.export_model(str(tmp_path), "merged")
 
 

@@ -84,7 +84,7 @@ def test_a_card_whose_driver_is_silent_is_a_problem_and_other_devices_are_not(tm
     assert problems(hardware.check_hardware(machine(root, environ={"CUDA_VISIBLE_DEVICES": "-1"}))) == {}
     with_driver = machine(root, find_gpus=recorded.geforce)
     assert problems(hardware.check_hardware(with_driver)) == {}
-    assert hardware.recommend_settings(with_driver) == ["haloforge raft train --model MODEL --prompts prompts.jsonl"]
+    assert hardware.recommend_settings(with_driver) == ["haloforge raft train --model MODEL --tasks prompts.jsonl"]
 
 
 def test_a_processors_own_graphics_are_no_problem_beside_a_card(tmp_path, monkeypatch):

@@ -105,7 +105,7 @@ def prepare_run(config: RaftConfig, stored_identity: Mapping[str, Any] | None = 
     missing = [name for name, value in required.items() if not value]
     if missing:
         raise BadInput(
-            f"{' and '.join(missing)} missing: set them in the config or with --model / --checkpoint and --prompts. "
+            f"{' and '.join(missing)} missing: set them in the config or with --model / --checkpoint and --tasks. "
             f"The other settings are verifier {config.verifier.type}, cycles {config.cycles_without_deadline}, "
             f"output {config.output_dir}, lr_decay {config.raft.lr_decay}"
         )

@@ -107,5 +107,5 @@ def _case_rows(path: Path) -> Row:
     raise BadInput(
         f"{path} has {len(rows)} rows that are no cases (the first has {', '.join(rows[0])}); expected "
         '{"input": "4", "output": "8"} in each, or a single task. To judge answers to several tasks: '
-        "haloforge verify --input ANSWERS --prompts TASKS"
+        "haloforge verify --input ANSWERS --tasks TASKS"
     )

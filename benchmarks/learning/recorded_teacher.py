@@ -1,4 +1,4 @@
-"""Serves a teacher's recorded replies as an OpenAI-compatible API, so that `data generate --docs` can be repeated.
+"""Serves a teacher's recorded replies as an OpenAI-compatible API, so that `data generate` can be repeated.
 
 `python -m benchmarks.learning.recorded_teacher REPLIES.jsonl PORT`. A request without a recorded reply gets an empty
 one, and is appended to unanswered.jsonl in the working directory.

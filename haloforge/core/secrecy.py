@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache
 from typing import Any
 
 HIDDEN = "[hidden]"
@@ -72,9 +73,8 @@ def hide_secrets(data: Any, name: str | None = None, known: Iterable[str] = (), 
     """
     known_secrets = {secret for secret in known if len(secret) >= MIN_KNOWN_LENGTH}
     if name is None:
-        known_secrets |= _noted | _list_secrets({"env": os.environ})
-    longest_first = sorted(known_secrets, key=len, reverse=True)
-    spellings = re.compile("|".join(map(_build_secret_pattern, longest_first)) or "(?!)")  # "(?!)" matches nothing
+        known_secrets |= _noted | _list_environment_secrets(tuple(os.environ.items()))
+    spellings = _compile_spellings(frozenset(known_secrets))
 
     def hide(value: Any, path: str) -> Any:
         goes_by_name = name is not None
@@ -128,6 +128,12 @@ def map_values(change: Callable[[Any, str], Any], data: Any, path: str = "") -> 
     return change(data, path)
 
 
+@lru_cache(1)
+def _list_environment_secrets(variables: tuple[tuple[str, str], ...]) -> set[str]:
+    """Cached, because every error message asks, and the scan takes longer than reading a row."""
+    return _list_secrets({"env": dict(variables)})
+
+
 def _list_secrets(settings: Mapping[str, Any], wary: bool = False) -> set[str]:
     """List the values that are entirely secret. File paths, as in PWD or an `ssh_key`, are excluded."""
     secret_values: set[str] = set()
@@ -162,6 +168,12 @@ def _hide_assigned(match: re.Match[str]) -> str:
     is_keyword_argument = match["head"].endswith("=") and _IN_A_CALL.search(before)
     is_sealed = SEAL.fullmatch(match[0].removeprefix(match["head"]))
     return match[0] if is_keyword_argument or is_sealed else match["head"] + HIDDEN
+
+
+@lru_cache(8)
+def _compile_spellings(secrets: frozenset[str]) -> re.Pattern[str]:
+    longest_first = sorted(secrets, key=len, reverse=True)
+    return re.compile("|".join(map(_build_secret_pattern, longest_first)) or "(?!)")  # "(?!)" matches nothing
 
 
 def _build_secret_pattern(secret: str) -> str:

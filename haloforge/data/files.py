@@ -17,7 +17,7 @@ from haloforge.judge.api.importers import (
     read_placed_rows,
     rebase_row,
 )
-from haloforge.judge.api.tasks import Row
+from haloforge.judge.api.tasks import Row, log_progress
 
 SPLIT_COMMAND = "data split"
 
@@ -73,7 +73,7 @@ def find_leaking_rows(rows: Sequence[Row], folder: Path, against: Iterable[str],
     """Return, by row number, the leaks between the rows' questions and these datasets or files."""
     questions = []
     row_numbers = []
-    for number, row in enumerate(rows):
+    for number, row in enumerate(log_progress(rows, "imported")):
         for question in extract_questions(row, folder):
             questions.append(question)
             row_numbers.append(number)

@@ -16,10 +16,9 @@ from functools import cache
 from itertools import accumulate
 from zlib import crc32
 
-try:
-    import numpy as np
-except ModuleNotFoundError:  # the base install lacks it; the min-hashes are the same without it, and take longer
-    np = None  # type: ignore[assignment]
+import numpy as np
+
+from haloforge.judge.api.tasks import log_progress
 
 NGRAM_WORDS = 4
 MIN_SIMILARITY = 0.6
@@ -48,7 +47,6 @@ _WORD_OR_SIGN = re.compile(rf"[^\W{_NO_SPACES}]+|\S")
 _ACCENTS_AND_INVISIBLES = re.compile("[\u00ad\u0300-\u0337\u064b-\u0652\u200b-\u200f\u2060\ufeff]")
 """Accents and invisible characters."""
 _PLAIN_SIGNS = str.maketrans("‘’“”„–—−。、", '\'\'"""---.,')
-_MASK = (1 << 64) - 1
 
 
 def _fold_spelling(text: str) -> str:
@@ -69,8 +67,8 @@ def list_ngrams(text: str, length: int = NGRAM_WORDS) -> frozenset[str]:
     text = _fold_spelling(text)
     if text.isascii():
         words = _WORD.findall(text)
-        starts = range(max(1, len(words) - length + 1))
-        return frozenset([" ".join(words[start : start + length]) for start in starts])
+        runs = zip(*(words[start:] for start in range(length)), strict=False)
+        return frozenset(map(" ".join, runs)) or frozenset([" ".join(words)])
 
     # Characters of unspaced scripts count as fractions of a word, so cut the n-grams by accumulated size.
     pieces = list(_PIECE.finditer(text))
@@ -88,7 +86,7 @@ def jaccard_similarity(a: Set[object], b: Set[object]) -> float:
 
 def group_near_duplicates(texts: Sequence[str]) -> list[int]:
     """Return a group number for each text. Texts that are alike, directly or through others, share one."""
-    ngram_hashes = [_hash_ngrams(text) for text in texts]
+    ngram_hashes = [_hash_ngrams(text) for text in log_progress(texts, "compared", "texts")]
 
     def are_alike(a: int, b: int) -> bool:
         return jaccard_similarity(set(ngram_hashes[a]), set(ngram_hashes[b])) >= MIN_SIMILARITY
@@ -175,9 +173,6 @@ _SHIFTS = [_RNG.getrandbits(64) for _ in range(BANDS * ROWS)]
 
 
 def _min_hashes(hashes: Sequence[int]) -> list[int]:
-    if np is None:
-        pairs = zip(_FACTORS, _SHIFTS, strict=True)
-        return [min((value * factor + shift) & _MASK for value in hashes) for factor, shift in pairs]
     factors, shifts = _make_columns()
     minima: list[int] = (np.array(hashes, np.uint64) * factors + shifts).min(axis=1).tolist()
     return minima

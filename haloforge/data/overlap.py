@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from haloforge.core.escapes import quote_text
 from haloforge.data.likeness import group_near_duplicates, list_ngrams, normalise_text
+from haloforge.judge.api.tasks import log_progress
 
 MIN_SHARED_WORDS = 10
 """How many consecutive words two texts must share to count as a leak."""
@@ -149,8 +150,8 @@ def find_leaks(
         index.add(name, text, full_length)
 
     shared_ngrams = []
-    for text in texts:
-        shared = (ngram for ngram in list_own_ngrams(text) if ngram in index.names_by_ngram)
+    for text in log_progress(texts, "searched", "texts"):
+        shared = index.names_by_ngram.keys() & list_own_ngrams(text)
         shared_ngrams.append(tuple(map(sys.intern, shared)))  # interned, since many texts may share one
 
     # Only a rare n-gram is evidence of a leak.

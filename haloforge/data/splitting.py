@@ -17,7 +17,7 @@ from haloforge.data.grouping import group_tasks, write_question
 from haloforge.data.overlap import assign_groups
 from haloforge.data.solutions import report_twins
 from haloforge.judge.api.importers import parse_for_grouping, parse_task
-from haloforge.judge.api.tasks import Row, get_family, get_kind
+from haloforge.judge.api.tasks import Row, get_family, get_kind, log_progress
 
 TRAINING = 0
 HELD_OUT = 1
@@ -31,7 +31,7 @@ MAX_MOVED_FUNCTIONS = 1 / 3
 
 def split_rows(rows: Sequence[Row], folder: Path, shares: Sequence[float], seed: int) -> list[int]:
     """Return the part of each row, for tasks and SFT rows. `shares` begins with that of the training part."""
-    tasks = [parse_for_grouping(row, folder) for row in rows]
+    tasks = [parse_for_grouping(row, folder) for row in log_progress(rows, "imported")]
 
     # A run removes near-duplicates of held-out tasks from training. Here no row is lost, so they stay together.
     groups = group_tasks(tasks, keeps_templates_together=True)

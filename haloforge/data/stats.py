@@ -21,7 +21,7 @@ from haloforge.judge.api.importers import (
     map_columns,
     read_all_rows,
 )
-from haloforge.judge.api.tasks import SftRow, get_profile, log_progress
+from haloforge.judge.api.tasks import SftRow, get_profile, get_subject, log_progress
 
 
 def describe_file(path: Path, columns: Mapping[str, str] | None = None) -> Iterator[str]:
@@ -31,6 +31,7 @@ def describe_file(path: Path, columns: Mapping[str, str] | None = None) -> Itera
     folder = find_base_folder(path)
     tasks: list[Task] = []
     answers: list[SftRow] = []
+    texts: list[str] = []
     errors: Counter[str] = Counter()
     for row in log_progress(rows, f"{path.name}: counted"):
         try:
@@ -38,8 +39,10 @@ def describe_file(path: Path, columns: Mapping[str, str] | None = None) -> Itera
             fields.add(path.name, row, record)
             if isinstance(parsed, Task):
                 tasks.append(parsed)
+                texts.append(get_subject(parsed))
             else:
                 answers += parsed
+                texts.append(extract_question(map_columns(row, options.columns), folder))
         except BadInput as e:
             errors[str(e)] += 1
 
@@ -55,10 +58,6 @@ def describe_file(path: Path, columns: Mapping[str, str] | None = None) -> Itera
         yield f"images: {images}"
 
     if not errors:
-        texts = [
-            extract_question(map_columns(row, options.columns), folder)
-            for row in log_progress(rows, f"{path.name}: compared")
-        ]
         if not images:
             yield f"characters of a question: {_format_range([*map(len, texts)])}"
         yield f"different problems: {len({*group_near_duplicates(texts)})}"

@@ -12,6 +12,7 @@ import warnings
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache, lru_cache, wraps
+from typing import Any
 
 from haloforge.core import MAX_NUMBER_DIGITS
 from haloforge.judge.languages import LANGUAGES
@@ -281,15 +282,26 @@ def _cache_if_short[Result](function: Callable[[str], Result]) -> Callable[[str]
     return wraps(function)(lambda code: (cached if len(code) <= _MAX_CACHED_CHARACTERS else function)(code))
 
 
+def parse_module(code: str) -> ast.Module:
+    """Call ast.parse() without its warnings, such as of an invalid escape, which would land in the user's terminal."""
+    with warnings.catch_warnings(action="ignore"):
+        return ast.parse(code)
+
+
+def parse_literal(text: str) -> Any:
+    """Call ast.literal_eval() without its warnings."""
+    with warnings.catch_warnings(action="ignore"):
+        return ast.literal_eval(text)
+
+
 @_cache_if_short
 def parse_python(code: str) -> ast.Module | None:
     """Return the syntax tree of `code`, or None if it does not parse.
 
-    The tree is cached and shared. To get one that may be modified, use `ast.parse`.
+    The tree is cached and shared. To get one that may be modified, use `parse_module`.
     """
     try:
-        with warnings.catch_warnings(action="ignore"):
-            return ast.parse(code)
+        return parse_module(code)
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return None
 

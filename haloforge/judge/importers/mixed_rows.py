@@ -8,7 +8,7 @@ from pathlib import Path
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task
 from haloforge.judge.importers.columns import map_columns
-from haloforge.judge.importers.conversations.rows import parse_sft_row
+from haloforge.judge.importers.conversations.rows import may_have_answer, parse_sft_row
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.foreign_rows import list_images
 from haloforge.judge.importers.guesses.sql import is_sql_row
@@ -52,24 +52,28 @@ def extract_questions(row: Row, folder: Path) -> list[str]:
     with suppress(BadInput):  # SFT rows may name a database that is not on this machine
         if is_sql_row(row):
             return [get_subject(parse_task(row, folder))]
-    with suppress(BadInput):
-        if answers := list(parse_sft_row(row)):
-            last = answers[-1]
-            earlier_questions = [turn.text for turn in last.before if turn.role == "user"]
-            return [*earlier_questions, last.prompt or last.family]
+    if answers := _list_answers(row):
+        last = answers[-1]
+        earlier_questions = [turn.text for turn in last.before if turn.role == "user"]
+        return [*earlier_questions, last.prompt or last.family]
     return [get_subject(parse_task(row, folder, keep_unread=True))]
 
 
 def parse_for_grouping(row: Row, folder: Path) -> Task:
     """Return a task as a run reads it. An SFT row becomes its first question, with its answer as the reference."""
-    answers = []
-    with suppress(BadInput):
-        answers = list(parse_sft_row(row))
+    answers = _list_answers(row)
     with suppress(BadInput):
         task = parse_prompt(row, folder, keep_unread=True)
         if task.has_checks or add_solution(task).reference or not answers:
             return task
     return Task("", extract_question(row, folder), reference=answers[0].completion if answers else None)
+
+
+def _list_answers(row: Row) -> list[SftRow]:
+    try:
+        return list(parse_sft_row(row)) if may_have_answer(row) else []
+    except BadInput:
+        return []
 
 
 def is_mined(row: Row) -> bool:

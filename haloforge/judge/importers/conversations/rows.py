@@ -54,8 +54,14 @@ _CONTENT_FIELDS = (
 """Fields that hold parts of a conversation, so the user is warned of any that is not trained on."""
 
 
+_ANSWERING_FIELDS = {*CONVERSATION_FIELDS, *QUESTION_FIELDS_BY_ANSWER, EXPECTED_CALLS, "text"}
 _SHOWN_OF_A_TASK = ("prompt", "system", "tools", "language", "database", "show_tables", "show_values", "place")
 """The fields of a task that shape its question."""
+
+
+def may_have_answer(row: Row) -> bool:
+    """False if `parse_sft_row` would find no answer. Wording its error takes longer than reading a task."""
+    return is_task(row) or is_bfcl_row(row) or any(name.lower() in _ANSWERING_FIELDS for name in row)
 
 
 def parse_sft_row(

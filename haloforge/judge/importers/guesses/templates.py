@@ -24,6 +24,8 @@ _TURN_HEADERS = (
     r"(?:^|(?=### Instruction:\n))### (Instruction|Response):[ \n]?",
 )
 """Patterns for the start of a turn, one for each family of templates."""
+_TEMPLATE_MARKS = ("<|", "<｜", "<start_of_turn>", "[INST]", "### Response:")
+"""A text with those headers has one of these, which are found much sooner."""
 _FALCON_TURN_HEADER = r"(?:\A|\n\n)(User|Assistant): ?"
 """Falcon's turns begin with plain words, which count only in a text that ends by asking for the assistant's turn."""
 _ROLES = {
@@ -44,7 +46,7 @@ def unwrap_prompt(text: str) -> tuple[Turn, ...]:
     The last message is the user's, or the assistant's if the prompt prefills the answer.
     """
     is_falcon = text.rstrip().endswith("\n\nAssistant:")
-    has_template_marks = "<" in text or "[INST]" in text or "### Response:" in text
+    has_template_marks = any(mark in text for mark in _TEMPLATE_MARKS)
     if not has_template_marks and not is_falcon:
         return ()
 

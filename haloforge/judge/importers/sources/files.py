@@ -6,7 +6,6 @@ interpret the fields. Rows are streamed, except that a JSON array, YAML and CSV 
 
 from __future__ import annotations
 
-import ast
 import itertools
 import json
 import re
@@ -19,6 +18,7 @@ from haloforge.core import MAX_NUMBER_DIGITS
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.records import HALF_CHARACTER
 from haloforge.core.texts import check_unpacked_size, decode_chunks, open_unpacked, read_text
+from haloforge.judge.answers.lexing import parse_literal
 from haloforge.judge.importers.guesses.field_names import names_an_answer
 from haloforge.judge.importers.sources import sheets
 from haloforge.judge.importers.sources.features import name_labels, parse_json_columns, read_features
@@ -250,7 +250,7 @@ def parse_structure(text: Any) -> Any:
         return _parse_json(text)
     except BadInput:
         try:
-            parsed = ast.literal_eval(text.strip())
+            parsed = parse_literal(text.strip())
         except (ValueError, SyntaxError, RecursionError, MemoryError, TypeError):
             return text
         return parsed if isinstance(parsed, list | dict) and not _is_too_deep(parsed) else text

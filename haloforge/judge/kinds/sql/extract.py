@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import json
 import re
 import sqlite3
@@ -13,6 +12,7 @@ from itertools import islice
 
 from haloforge.judge.answers.fences import find_fenced_blocks
 from haloforge.judge.answers.joining import MAX_BLOCKS
+from haloforge.judge.answers.lexing import parse_literal
 from haloforge.judge.answers.prose import is_prose
 from haloforge.judge.answers.turns import remove_thoughts
 from haloforge.judge.kinds.sql.text import OPAQUE, mask, split_queries, strip_end
@@ -78,7 +78,7 @@ def _begins_statement(word: str) -> bool:
 def _decode_query(value: re.Match[str]) -> str:
     with suppress(ValueError, SyntaxError):
         if "select" in value[0].lower():
-            query = json.loads(value[0], strict=False) if value[1] == '"' else ast.literal_eval(value[0].strip())
+            query = json.loads(value[0], strict=False) if value[1] == '"' else parse_literal(value[0].strip())
             return f"\n{query.encode(errors='replace').decode()}\n"
     return value[0]
 

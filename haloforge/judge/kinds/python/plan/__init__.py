@@ -13,6 +13,7 @@ from haloforge.judge.answers.lexing import (
     DEFINITION_NODES,
     FUNCTION_NODES,
     explain_syntax_error,
+    parse_module,
     parse_python,
 )
 from haloforge.judge.kinds.python.bytecode import dump_code
@@ -127,7 +128,7 @@ def _plan_text(
 ) -> Suite:
     packages = libraries.list_modules()
     kind, tests = _choose_kind_and_text(task, tests, kind)
-    tree = ast.parse(tests)
+    tree = parse_module(tests)
     if kind == ASSERTS:
         _call_async_tests(tree)
     nodes = list(ast.walk(tree))
@@ -178,7 +179,7 @@ def _add_pytest_file(suite: Suite, tree: ast.Module, given: str, as_bytecode: bo
         head += f"from solution import {', '.join(suite.asked)}"
     futures = [node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "__future__"]
     rest = [node for node in tree.body if node not in futures]
-    tree.body = [*futures, *ast.parse(head).body, *rest]
+    tree.body = [*futures, *parse_module(head).body, *rest]
 
     marks = MarkInserter()
     files = {_PYTEST_FILE: write_marked_file(tree, _PYTEST_FILE, marks, as_bytecode)}
@@ -193,7 +194,7 @@ def _add_program(suite: Suite, tree: ast.Module, given: str, as_bytecode: bool) 
 
     marks = MarkInserter()
     program = dump_code(marks.insert(tree), TESTS_FILE, as_bytecode)
-    given_program = dump_code(ast.parse(given), TESTS_FILE, as_bytecode)
+    given_program = dump_code(parse_module(given), TESTS_FILE, as_bytecode)
     suite = replace(suite, program=program, given=given_program, steady=frozenset(marks.steady))
     if suite.kind == UNITTEST:  # whole tests are counted, not their checks
         return suite
@@ -230,7 +231,7 @@ _INDIRECT_ACCESS = re.compile(
 
 def _has_top_level_checks(tests: str) -> bool:
     """Whether statements outside of functions check something, or call `check`."""
-    outside = [node for node in ast.parse(tests).body if not isinstance(node, FUNCTION_NODES)]
+    outside = [node for node in parse_module(tests).body if not isinstance(node, FUNCTION_NODES)]
     for top in outside:
         for node in ast.walk(top):
             if isinstance(node, ast.stmt) and (is_check(node) or ast.unparse(node).startswith("check(")):
@@ -292,4 +293,4 @@ def _call_async_tests(tree: ast.Module) -> None:
     called = assembling.list_callees(tree) if async_tests else []
     for node in async_tests:
         if node.name not in called:
-            tree.body += ast.parse(f"import asyncio\nasyncio.run({node.name}())").body
+            tree.body += parse_module(f"import asyncio\nasyncio.run({node.name}())").body

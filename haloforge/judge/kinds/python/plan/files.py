@@ -13,9 +13,7 @@ from itertools import chain
 from pathlib import PurePosixPath
 
 from haloforge.core.records import Task
-from haloforge.judge.answers.lexing import (
-    parse_python,
-)
+from haloforge.judge.answers.lexing import parse_module, parse_python
 from haloforge.judge.kinds.python.marks import MarkInserter, is_check
 from haloforge.judge.kinds.python.plan.imports import (
     list_imported_roots,
@@ -51,7 +49,7 @@ def plan_project(task: Task, libraries: Libraries) -> Suite:
     marked = {}
     for name, text in tests.items():
         if name.endswith(".py") and _has_checks(text):
-            marked[name] = write_marked_file(ast.parse(text), name, marks, libraries.runs_our_bytecode)
+            marked[name] = write_marked_file(parse_module(text), name, marks, libraries.runs_our_bytecode)
 
     asked = _find_star_imported_names(files.values())
     trees = filter(None, map(parse_python, tests.values()))

@@ -13,7 +13,7 @@ import symtable
 from functools import cache
 
 from haloforge.core.records import Task
-from haloforge.judge.answers.lexing import parse_python
+from haloforge.judge.answers.lexing import parse_module, parse_python
 from haloforge.judge.answers.names import find_bound_names, find_read_names
 from haloforge.judge.profiles import CALLS_HEAD, STAR_IMPORTS, get_profile
 
@@ -200,7 +200,7 @@ def find_missing_lines(tree: ast.Module, lacking: frozenset[str], tests: ast.Mod
     bound = _find_top_names(tree)
     classes = [node_classes[name] for name in sorted(used - bound) if name in node_classes]
     for text in classes:
-        used |= find_read_names(ast.parse(text))
+        used |= find_read_names(parse_module(text))
 
     lines = list_imports(STAR_IMPORTS, used - bound) + classes
     if any(_recurses(node) for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)):

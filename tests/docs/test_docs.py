@@ -81,7 +81,8 @@ def test_the_readme_leads_to_every_page():
 def test_pages_and_anchors_that_the_source_names_exist():
     """In messages, help texts, docstrings, configs and scripts."""
     folders = ("haloforge", "actors", "benchmarks", "cluster", "configs", "examples", "requirements", "toolbox")
-    files = [file for folder in folders for file in (ROOT / folder).rglob("*") if file.suffix != ".pyc"]
+    skipped = (".pyc", ".jsonl")  # tasks speak of other projects' files
+    files = [file for folder in folders for file in (ROOT / folder).rglob("*") if file.suffix not in skipped]
     named = {
         (str(file.relative_to(ROOT)), *pointer)
         for file in [*files, ROOT / "CHANGELOG.md", ROOT / "Makefile"]

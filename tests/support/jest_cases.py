@@ -63,7 +63,8 @@ CASES = {
         "() => process.exit(3)",
     ),
     "a forbidden method": in_test(
-        "jest", "const s = jest.spyOn(Array.prototype, 'sort'); f([1]); expect(s).not.toHaveBeenCalled();",
+        "jest", "const s = jest.spyOn(Array.prototype, 'sort'); const r = f([1]); expect(s).not.toHaveBeenCalled();"
+        "expect(r).toEqual([1]);",
         "(all) => all", "(all) => all.sort()",
     ),
     "a forbidden method that we use": in_test(
@@ -86,8 +87,13 @@ CASES = {
     ),
     "a strict module": in_test("vitest", "expect(f(2)).toBe(4);", "(n) => 2 * n", "(n) => (twice = 2 * n)"),
     "a frozen result": in_test("jest", "expect(() => { f({}).a = 1; }).toThrow();", "Object.freeze"),
-    "pollution": in_test("jest", "f({}); expect({}.x).toBeUndefined();", "() => 0", "(o) => (o.__proto__.x = 1)"),
-    "failing": Case("jest", "test.failing('a', async () => { await expect(async () => f(2)).resolves.toBe(2); });"),
+    "pollution": in_test(
+        "jest", "expect(f({})).toBe(7); expect({}.x).toBeUndefined();", "() => 7", "(o) => (o.__proto__.x = 7)"
+    ),
+    "failing": Case(
+        "jest", "test.failing('a', async () => { await expect(async () => f(2)).resolves.toBe(2); });"
+        "test('b', () => expect(f(0)).toBe(0));",
+    ),
     "only": Case("jest", "test('a', () => null.x); test.only.each([2])('b', (n) => { expect(f(n)).toBe(4); });"),
     "done twice": Case("jest", "test('a', (done) => { expect(1).toBe(1); f(done); });", "(g) => g()", "(g) => g(g())"),
     "options": Case(
@@ -99,7 +105,10 @@ CASES = {
         "const rows = [[2, 4]];",
     ),
     "a cleanup": Case("vitest", "beforeEach(() => () => expect(f(2)).toBe(4)); test('a', () => {});"),
-    "fails": Case("vitest", "afterEach(() => expect(f(2)).toBe(2)); test.fails('a', () => {});"),
+    "fails": Case(
+        "vitest", "describe('a', () => { afterEach(() => expect(f(2)).toBe(2)); test.fails('b', () => {}); });"
+        "test('c', () => expect(f(0)).toBe(0));",
+    ),
     "a reset mock": in_test("vitest", "const g = vi.fn(f); vi.resetAllMocks(); expect(g(2)).toBe(4);"),
     "the type of an error": in_test(
         "vitest", "expect(f).toThrowError(Error('no'));", "() => { throw Error('no'); }",

@@ -75,8 +75,11 @@ def read_workbook(path: Path) -> dict[str, list[Line]]:
         if zipfile.is_zipfile(path):
             with zipfile.ZipFile(path) as archive:
                 check_unpacked_size(sum(part.file_size for part in archive.infolist()), "workbook", path)
-        with CalamineWorkbook.from_path(path, load_merged_cells=False) as book:
-            sheets = {name: book.get_sheet_by_name(name).to_python(skip_empty_area=False) for name in book.sheet_names}
+        with CalamineWorkbook.from_path(path) as book:
+            sheets = {
+                name: book.get_sheet_by_name(name, load_merged_cells=False).to_python(skip_empty_area=False)
+                for name in book.sheet_names
+            }
     except (CalamineError, OSError, zipfile.BadZipFile) as e:
         raise BadInput(f"cannot read the workbook {path} ({e}); save it again, without a password, or as CSV") from e
 

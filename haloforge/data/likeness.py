@@ -14,9 +14,8 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence, Set
 from functools import cache
 from itertools import accumulate
+from typing import Any
 from zlib import crc32
-
-import numpy as np
 
 from haloforge.judge.api.tasks import log_progress
 
@@ -173,11 +172,15 @@ _SHIFTS = [_RNG.getrandbits(64) for _ in range(BANDS * ROWS)]
 
 
 def _min_hashes(hashes: Sequence[int]) -> list[int]:
+    import numpy as np  # here, as most commands that import this module compare no texts
+
     factors, shifts = _make_columns()
     minima: list[int] = (np.array(hashes, np.uint64) * factors + shifts).min(axis=1).tolist()
     return minima
 
 
 @cache
-def _make_columns() -> list[np.ndarray]:
+def _make_columns() -> list[Any]:
+    import numpy as np
+
     return [np.array(numbers, np.uint64)[:, None] for numbers in (_FACTORS, _SHIFTS)]

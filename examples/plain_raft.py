@@ -19,9 +19,10 @@ from __future__ import annotations
 
 import random
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass
+from itertools import batched
 from typing import Any
 
 import torch
@@ -58,11 +59,6 @@ class Sample:
     """Ends with the end token, unless the answer was cut off."""
     text: str
     is_finished: bool
-
-
-def in_batches[Item](items: Sequence[Item], size: int) -> Iterator[Sequence[Item]]:
-    for first in range(0, len(items), size):
-        yield items[first : first + size]
 
 
 # ── 1. generate ─────────────────────────────────────────────────────────────────────────────────────────────────
@@ -143,7 +139,7 @@ def compute_loss(model: Any, samples: Sequence[Sample]) -> torch.Tensor:
 def train(model: Any, optimizer: torch.optim.Optimizer, kept: Sequence[Sample]) -> None:
     """Train on each sample once. The next update brings fresh ones, from the model that this one leaves."""
     model.train()
-    for batch in in_batches(random.sample(kept, len(kept)), SAMPLES_PER_STEP):
+    for batch in batched(random.sample(kept, len(kept)), SAMPLES_PER_STEP):
         compute_loss(model, batch).backward()
         torch.nn.utils.clip_grad_norm_(model.parameters(), max_norm=1.0)
         optimizer.step()
@@ -156,7 +152,7 @@ def train(model: Any, optimizer: torch.optim.Optimizer, kept: Sequence[Sample]) 
 def evaluate(model: Any, tokenizer: Any, judge: Judge, tasks: Sequence[Row]) -> float:
     """Return the share of the tasks that the greedy answer solves."""
     passed = []
-    for batch in in_batches(tasks, PROMPTS_PER_UPDATE * SAMPLES_PER_PROMPT):
+    for batch in batched(tasks, PROMPTS_PER_UPDATE * SAMPLES_PER_PROMPT):
         passed += verify(judge, generate(model, tokenizer, batch, temperature=0.0))
     return sum(passed) / len(passed)
 
@@ -180,7 +176,7 @@ def main(model_name: str, train_file: str, test_file: str) -> tuple[float, float
 
         for cycle in range(1, CYCLES + 1):
             random.shuffle(train_tasks)
-            for tasks in in_batches(train_tasks, PROMPTS_PER_UPDATE):
+            for tasks in batched(train_tasks, PROMPTS_PER_UPDATE):
                 samples = generate(model, tokenizer, [*tasks] * SAMPLES_PER_PROMPT, TEMPERATURE)
                 passed = verify(judge, samples)
                 kept = select(samples, passed)

@@ -271,7 +271,7 @@ class Init:
         poller.register(self.control, 0)  # hang-up of the owner only
         poller.register(self.template.zygote, select.POLLIN)
 
-        cores = os.sysconf("SC_NPROCESSORS_ONLN")
+        cores = os.sysconf("SC_NPROCESSORS_ONLN")  # os.cpu_count() gives the capped number that programs are told
         ending = peak = 0
         stopwatch = Stopwatch(_MAX_PAUSE_S)
         pause_s = 0.01

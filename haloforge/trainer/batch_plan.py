@@ -31,10 +31,10 @@ from haloforge.trainer.weights import get_trainable
 
 SAMPLED_STEPS = 32
 """This many of the shuffled steps are inspected to decide whether prefix trees are worthwhile."""
-MIN_GROUPED_PASS = 1.25
-"""With grouped prompts, a pass on a CPU holds at least this many times the longest sample's tokens.
+MIN_TREE_PASS = 1.25
+"""A prefix tree's pass on a CPU holds at least this many times the longest sample's tokens.
 
-In a smaller pass, two samples would not fit together and could share nothing.
+In a smaller pass, two samples would not fit together, and could share neither a prompt nor the schemas of tools.
 """
 OPTIMIZER_BYTES = 12
 """The bytes that a trained weight needs for its gradient and AdamW's two moments."""
@@ -91,7 +91,7 @@ def plan_batches(
     if wants_tree and probes.can_use_tree(longest):
         passes = _size_passes(probes.model, settings, longest, tree=True)
         if not passes.tokens:
-            samples = max(samples_per_pass / TREE_MEMORY_FACTOR, MIN_GROUPED_PASS if groups else 1)
+            samples = max(samples_per_pass / TREE_MEMORY_FACTOR, MIN_TREE_PASS)
             passes.tokens = int(samples * longest)
         tree_steps = [sorted(step, key=get_tokens) for step in tree_steps]  # neighbours share the longest prefixes
         collator = Collator(examples, pad_id, packed=False, tree=True)

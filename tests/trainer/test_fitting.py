@@ -162,6 +162,20 @@ def test_a_cpu_splits_a_batch_whose_activations_are_too_large_and_learns_the_sam
     assert flat(small.score(kept)) == pytest.approx(flat(plain.score(kept)), abs=1e-3)
 
 
+def test_a_cpu_computes_the_schemas_before_different_requests_once_although_they_fill_a_pass(
+    base, tmp_path, monkeypatch
+):
+    from haloforge.trainer import batch_plan, memory
+
+    schemas = (4,) * 100
+    kept = [TrainingExample("", (*schemas, n, n), (n,) * 3) for n in range(5, 9)]
+    split, pieces = memory.split_batch, []
+    monkeypatch.setattr(memory, "split_batch", lambda *given: pieces.extend(split(*given)) or split(*given))
+    monkeypatch.setattr(batch_plan, "CPU_PASS_BYTES", read_model_shape(base).activations(45, False))
+    ModelTrainer(settings(base)).update(kept, replace(STEADY, batch_size=4, epochs=1), tmp_path / "a")
+    assert [len(piece["input_ids"]) for piece in pieces] == [4]
+
+
 def test_packed_samples_get_causal_attention_each_and_no_mask_over_the_row(base, tmp_path, free_memory, monkeypatch):
     from torch.nn import functional
 

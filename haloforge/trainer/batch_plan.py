@@ -87,7 +87,8 @@ def plan_batches(
     packs_on_gpu = plan.packing and _is_on_gpu(probes.model)
     tree_steps = _join_steps(tree_order, steps)
     sampled_steps = ([get_tokens(index) for index in step] for step in tree_steps[:SAMPLED_STEPS])
-    wants_tree = packs_on_gpu or is_worthwhile(sampled_steps)
+    padding = sum(_count_padding(batch, lengths) for batch in order[: SAMPLED_STEPS * steps.accumulation])
+    wants_tree = packs_on_gpu or is_worthwhile(sampled_steps, padding)
     if wants_tree and probes.can_use_tree(longest):
         passes = _size_passes(probes.model, settings, longest, tree=True)
         if not passes.tokens:
@@ -116,6 +117,12 @@ def plan_batches(
 def _join_steps(order: list[list[int]], steps: StepPlan) -> list[list[int]]:
     """Join each optimizer step's micro-batches into one batch, which is later split into passes by its tokens."""
     return [list(chain.from_iterable(batches)) for batches in cut_into_pieces(order, steps.accumulation)]
+
+
+def _count_padding(batch: Sequence[int], lengths: Sequence[int]) -> int:
+    """Return the tokens that fill the batch's samples up to the length of its longest."""
+    own_lengths = [lengths[index] for index in batch]
+    return len(batch) * max(own_lengths, default=0) - sum(own_lengths)
 
 
 def _count_pass_samples(settings: TrainerSettings, steps: StepPlan, longest: int) -> float:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     import torch
 
-MIN_SAVED_SHARE = 0.2
+MIN_SAVED_SHARE = 0.15
 """A tree is used only if it saves this share of the tokens, because its attention costs more than a causal one."""
 MIN_BLOCK_TOKENS = 128
 """Branches with fewer tokens than this are grouped into one attention call."""
@@ -31,9 +31,13 @@ def count_common_tokens(a: Sequence[int], b: Sequence[int]) -> int:
     return min(len(a), len(b))
 
 
-def is_worthwhile(batches: Iterable[Iterable[Sequence[int]]]) -> bool:
-    """Tell whether the token sequences of each batch share enough for a prefix tree to be quicker."""
-    saved = total = 0
+def is_worthwhile(batches: Iterable[Iterable[Sequence[int]]], padding: int = 0) -> bool:
+    """Tell whether a prefix tree of each batch's token sequences saves enough to be quicker.
+
+    Args:
+        padding: the tokens by which the batches are padded if they are no trees.
+    """
+    saved = total = padding
     for batch in batches:
         rows = sorted(map(tuple, batch))
         saved += sum(count_common_tokens(a[:-1], b[:-1]) for a, b in pairwise(rows))

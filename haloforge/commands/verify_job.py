@@ -12,6 +12,7 @@ from typing import Any
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
+from haloforge.core.progress import log_progress
 from haloforge.core.records import Task
 from haloforge.core.texts import decode_text
 from haloforge.judge.api.answers import parse_language
@@ -30,7 +31,7 @@ from haloforge.judge.api.importers import (
     read_tests,
 )
 from haloforge.judge.api.provenance import Provenance, describe_judging, digest_values, serialise_deciding_fields
-from haloforge.judge.api.tasks import BadRows, EarlyNotice, log_progress
+from haloforge.judge.api.tasks import BadRows, EarlyNotice
 from haloforge.judge.api.verdicts import Judge
 from haloforge.judge.api.verifiers import format_reasons, is_users_own, parse_languages, suggest_definition
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from haloforge.core.files import format_json_line, hold_output, replace_file, replace_files
 from haloforge.core.ownership import remember_written, require_own_file, was_written
+from haloforge.core.progress import log_progress
 from haloforge.data.overlap import Leak, find_leaks
 from haloforge.judge.api.importers import (
     extract_question,
@@ -17,7 +18,7 @@ from haloforge.judge.api.importers import (
     read_placed_rows,
     rebase_row,
 )
-from haloforge.judge.api.tasks import Row, log_progress
+from haloforge.judge.api.tasks import Row
 
 SPLIT_COMMAND = "data split"
 

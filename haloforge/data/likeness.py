@@ -17,7 +17,7 @@ from itertools import accumulate
 from typing import Any
 from zlib import crc32
 
-from haloforge.judge.api.tasks import log_progress
+from haloforge.core.progress import log_progress
 
 NGRAM_WORDS = 4
 MIN_SIMILARITY = 0.6

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Sequence, Set
 from dataclasses import dataclass
 
 from haloforge.core.escapes import quote_text
+from haloforge.core.progress import log_progress
 from haloforge.data.likeness import group_near_duplicates, list_ngrams, normalise_text
-from haloforge.judge.api.tasks import log_progress
 
 MIN_SHARED_WORDS = 10
 """How many consecutive words two texts must share to count as a leak."""

@@ -12,12 +12,13 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
+from haloforge.core.progress import log_progress
 from haloforge.core.records import Task
 from haloforge.data.grouping import group_tasks, write_question
 from haloforge.data.overlap import assign_groups
 from haloforge.data.solutions import report_twins
 from haloforge.judge.api.importers import parse_for_grouping, parse_task
-from haloforge.judge.api.tasks import Row, get_family, get_kind, log_progress
+from haloforge.judge.api.tasks import Row, get_family, get_kind
 
 TRAINING = 0
 HELD_OUT = 1

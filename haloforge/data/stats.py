@@ -8,6 +8,7 @@ from pathlib import Path
 from statistics import quantiles
 
 from haloforge.core.errors import BadInput
+from haloforge.core.progress import log_progress
 from haloforge.core.records import Task
 from haloforge.data.likeness import group_near_duplicates
 from haloforge.judge.api.answers import languages_of
@@ -21,7 +22,7 @@ from haloforge.judge.api.importers import (
     map_columns,
     read_all_rows,
 )
-from haloforge.judge.api.tasks import SftRow, get_profile, get_subject, log_progress
+from haloforge.judge.api.tasks import SftRow, get_profile, get_subject
 
 
 def describe_file(path: Path, columns: Mapping[str, str] | None = None) -> Iterator[str]:

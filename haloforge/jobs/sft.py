@@ -210,7 +210,7 @@ async def _train_on_ray(
 
         start = await ensure_trained(prepared.start, cluster, replace(placement, ranks=1), progress)
         seconds_left = deadline.seconds_left if deadline else None
-        train_rows, eval_rows = prepared.parts
+        train_rows, eval_rows = map(list, prepared.parts)  # they travel to the trainer's process
         job = replace(build_sft_job(config, start, train_rows, placement.threads, seconds_left), eval_rows=eval_rows)
         with progress.during(Stage("train", unit="steps")) as stage:
             report = await train_in_actor(

@@ -71,7 +71,7 @@ def _is_code(row: SftRow) -> bool:
 
 def provide_own_answers(
     prepared: PreparedSft, folder: SftFolder, quiet: bool, deadline: Deadline | None
-) -> list[SftRow]:
+) -> Sequence[SftRow]:
     """Return the rows to mix in. Raises BadInput if those of a training that has begun are gone."""
     file = RowFile(folder.path / ROWS_FILE)
     run = folder.statistics["run"]

@@ -19,6 +19,7 @@ from haloforge.config import SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.files import stop_on_disk_error
 from haloforge.core.records import TrainingExample
+from haloforge.core.spilling import select
 from haloforge.judge.api.tasks import SftRow
 from haloforge.model.checkpoint import StartPoint
 from haloforge.model.metadata import read_context_length
@@ -208,15 +209,26 @@ def run_sft(
 
 def split_rows(rows: Sequence[SftRow], share: float, seed: int) -> tuple[list[SftRow], list[SftRow]]:
     """Split rows into training and held-out rows, keeping all rows of one prompt on the same side."""
-    families = shuffle_families({row.family for row in rows}, seed)
-    held_out = set(families[: floor(share * len(families))])
-    train_rows = [row for row in rows if row.family not in held_out]
-    eval_rows = [row for row in rows if row.family in held_out]
+    held_out = set(find_held_out(rows, share, seed))
+    train_rows = [row for position, row in enumerate(rows) if position not in held_out]
+    eval_rows = [row for position, row in enumerate(rows) if position in held_out]
     return train_rows, eval_rows
 
 
+def find_held_out(rows: Iterable[SftRow], share: float, seed: int) -> list[int]:
+    """Return the positions of the rows of a share of the prompts, which come first in `shuffle_families`."""
+    ranks = [_rank_family(row.family, seed) for row in rows]
+    distinct = sorted(set(ranks))
+    held_out = set(distinct[: floor(share * len(distinct))])
+    return [position for position, rank in enumerate(ranks) if rank in held_out]
+
+
 def shuffle_families(families: Iterable[str], seed: int) -> list[str]:
-    return sorted(families, key=lambda family: hashlib.sha256(f"{seed}\0{family}".encode()).digest())
+    return sorted(families, key=lambda family: _rank_family(family, seed))
+
+
+def _rank_family(family: str, seed: int) -> bytes:
+    return hashlib.sha256(f"{seed}\0{family}".encode()).digest()
 
 
 class RowLengths(NamedTuple):
@@ -246,7 +258,8 @@ def measure_rows(tokenizer: Any, rows: Sequence[SftRow], system_prompt: str | No
     def measure_fitting(subset: Sequence[SftRow]) -> list[int]:
         return [count_tokens(example) for example in make_examples(tokenizer, subset, system_prompt, limit)]
 
-    by_size = sorted(rows, key=count_bytes)
+    sizes = list(map(count_bytes, rows))
+    by_size = select(rows, sorted(range(len(rows)), key=sizes.__getitem__))
     first_candidate = bisect_right(by_size, limit or inf, key=count_bytes)
     short_rows = by_size[:first_candidate]
     candidates = by_size[first_candidate:]

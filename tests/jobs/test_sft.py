@@ -341,6 +341,17 @@ def test_rows_of_code_get_the_models_own_answers_and_a_resume_the_same_ones(plac
     assert len(engine.requests) == 16
 
 
+def test_rows_that_wait_in_a_file_give_the_same_training_as_those_in_memory(trainer, engine, monkeypatch):
+    trainer.break_after = 4
+    assert sft(*GOOD) == 3
+    monkeypatch.setattr("haloforge.core.spilling.MAX_HELD", 2)
+    assert sft(*GOOD) == 0
+    assert sft(*GOOD, "--fresh") == 0
+
+    first, *others = [(call.job.rows, call.job.eval_rows) for call in trainer.calls]
+    assert others == [first, first]
+
+
 def test_sft_replays_nothing_if_told_so_or_if_the_model_solves_nothing(trainer, engine):
     assert sft(*GOOD, "--set", "replay.own_answers=false") == 0
     assert not engine.requests

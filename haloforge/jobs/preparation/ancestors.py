@@ -67,4 +67,4 @@ def _import_sft_rows(settings: dict[str, Any], run: dict[str, Any]) -> list[dict
     blocks = {key: settings[key] for key in ("data", "generation") if key in settings}
     config = SftConfig.model_validate(blocks | {"train_on_evaluation_data": True})
     rows, _ = import_rows(config, run.get("hidden_fields", ()), FieldReport())
-    return dump_rows(row.convert(config.generation.project_form) for row in rows)
+    return list(dump_rows(row.convert(config.generation.project_form) for row in rows))

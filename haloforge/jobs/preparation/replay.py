@@ -5,11 +5,12 @@ from __future__ import annotations
 import logging
 import random
 from collections.abc import Collection, Sequence
-from itertools import cycle, islice
+from itertools import chain, cycle, islice
 
 from haloforge.config import RaftConfig, SftConfig
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Task, TrainingExample
+from haloforge.core.spilling import collect
 from haloforge.jobs.preparation.leaks import drop_leaked_rows
 from haloforge.judge.api.importers import find_source, read_sft_rows
 from haloforge.judge.api.tasks import SftRow
@@ -22,9 +23,10 @@ MAX_REPEATS = 4
 """In an epoch of SFT, no answer is replayed more often than this."""
 
 
-def mix_in_replay(rows: Sequence[SftRow], config: SftConfig, hidden: Collection[str] = ()) -> list[SftRow]:
+def mix_in_replay(rows: Sequence[SftRow], config: SftConfig, hidden: Collection[str] = ()) -> Sequence[SftRow]:
     """Return the rows with the config's share of replayed ones. Raises BadInput if their file is unusable."""
-    return [*rows, *repeat_to_share(_read_rows(config, hidden), len(rows), config)]
+    replayed = repeat_to_share(_read_rows(config, hidden), len(rows), config)
+    return collect(chain(rows, replayed)) if replayed else rows
 
 
 def repeat_to_share(answers: Sequence[SftRow], other_rows: int, config: SftConfig) -> list[SftRow]:
@@ -66,4 +68,4 @@ def _read_rows(config: RaftConfig | SftConfig, hidden: Collection[str]) -> list[
     if not (config.replay.share and config.replay.file):
         return []
     file = find_source(config.replay.file, "replay.file")
-    return read_sft_rows(file, evaluation_data=config.train_on_evaluation_data, hidden=hidden)
+    return list(read_sft_rows(file, evaluation_data=config.train_on_evaluation_data, hidden=hidden))

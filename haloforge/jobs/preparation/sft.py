@@ -6,12 +6,14 @@ import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from itertools import chain
 from typing import Any
 
 from haloforge import config as schema
 from haloforge.config import SftConfig, recipe
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.spilling import collect, select
 from haloforge.data.history import TaskHistory, convert_row
 from haloforge.demo.builtin import DEMO_LANGUAGES, ensure_practice
 from haloforge.hardware.packages import require_packages
@@ -78,11 +80,13 @@ class PreparedSft:
         return self.data.rows
 
     @cached_property
-    def parts(self) -> tuple[list[SftRow], list[SftRow]]:
+    def parts(self) -> tuple[Sequence[SftRow], Sequence[SftRow]]:
         """The rows to train on, and those to validate with."""
         not_trained = {*self.split["validation"], *self.split["unused"]}
-        training = [row for position, row in enumerate(self.rows) if position not in not_trained]
-        return [*training, *self.own_answers], [self.rows[position] for position in self.split["validation"]]
+        training = select(self.rows, [position for position in range(len(self.rows)) if position not in not_trained])
+        if self.own_answers:
+            training = collect(chain(training, self.own_answers))
+        return training, select(self.rows, self.split["validation"])
 
     def extend_history(self) -> TaskHistory:
         """Return the history of the model that this training makes."""
@@ -140,8 +144,8 @@ def prepare_sft(config: SftConfig, folder: SftFolder | None = None) -> PreparedS
         config = inherit_prompt_format(config, start)
     config = decide_form(config, start, any(row.form.prefill for row in rows))
     if data is None:
-        rows = [*mix_in_replay(rows, config, hidden), *validation_rows]
-        data = identify_rows(dump_rows(row.convert(config.generation.project_form) for row in rows), run)
+        all_rows = chain(mix_in_replay(rows, config, hidden), validation_rows)
+        data = identify_rows(dump_rows(row.convert(config.generation.project_form) for row in all_rows), run)
     rows = data.rows
 
     tokenizer = load_tokenizer(start.base_dir, config.model.trust_remote_code, config.model.template)

@@ -7,12 +7,14 @@ import json
 import logging
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 from pydantic import TypeAdapter
 
 from haloforge.config import SftConfig
 from haloforge.config.blocks import Sources, format_sources, list_sources
+from haloforge.core.spilling import collect
 from haloforge.judge.api.importers import FieldReport, find_source, find_validation_split, read_sft_rows
 from haloforge.judge.api.tasks import SftRow
 from haloforge.migrations.sft import recognise_rows
@@ -44,18 +46,19 @@ def use_validation_splits(config: SftConfig) -> SftConfig:
     return config.with_values({"data.validation_file": names})
 
 
-def import_rows(config: SftConfig, hidden: Collection[str], report: FieldReport) -> tuple[list[SftRow], list[SftRow]]:
+def import_rows(
+    config: SftConfig, hidden: Collection[str], report: FieldReport
+) -> tuple[Sequence[SftRow], Sequence[SftRow]]:
     """Read the user's rows to train on, and those to validate with. The arguments are those of `read_sft_rows`."""
     data = config.data
 
-    def read(sources: Sources | None, what: str, evaluation_data: bool) -> list[SftRow]:
-        rows = []
-        for name in list_sources(sources):
-            file = find_source(name, what)
-            rows += read_sft_rows(
-                file, data.train_on, evaluation_data, columns=data.columns, hidden=hidden, report=report
-            )
-        return rows
+    def read(sources: Sources | None, what: str, evaluation_data: bool) -> Sequence[SftRow]:
+        files = (find_source(name, what) for name in list_sources(sources))
+        parts = [
+            read_sft_rows(file, data.train_on, evaluation_data, columns=data.columns, hidden=hidden, report=report)
+            for file in files
+        ]
+        return parts[0] if len(parts) == 1 else collect(chain.from_iterable(parts))
 
     training = read(data.train_file, "training data", config.train_on_evaluation_data)
     return training, read(data.validation_file, "validation data", evaluation_data=True)
@@ -86,10 +89,10 @@ def identify_rows(dumped: Sequence[Row], run: dict[str, Any]) -> JobRows:
     return JobRows(parse_rows(dumped), digest.hexdigest()[:32])
 
 
-def dump_rows(rows: Iterable[SftRow]) -> list[Row]:
+def dump_rows(rows: Iterable[SftRow]) -> Sequence[Row]:
     """Return the rows as they are stored. Defaults are left out, so that a new field changes no stored row."""
-    return [_ROW.dump_python(row, exclude_defaults=True) for row in rows]
+    return collect(_ROW.dump_python(row, exclude_defaults=True) for row in rows)
 
 
-def parse_rows(stored: Iterable[Row]) -> list[SftRow]:
-    return [_ROW.validate_python(row) for row in stored]
+def parse_rows(stored: Iterable[Row]) -> Sequence[SftRow]:
+    return collect(map(_ROW.validate_python, stored))

@@ -14,7 +14,7 @@ from haloforge.data.history import TaskHistory, convert_row
 from haloforge.data.lineage import inherit_roles
 from haloforge.jobs.preparation.split import count_new_held_out
 from haloforge.judge.api.tasks import SftRow
-from haloforge.trainer.sft import shuffle_families, split_rows
+from haloforge.trainer.sft import find_held_out, shuffle_families
 
 log = logging.getLogger("haloforge")
 
@@ -29,9 +29,7 @@ class RowSplit(TypedDict):
 
 def draw_plain_split(config: SftConfig, rows: Sequence[SftRow]) -> RowSplit:
     """Hold out a share of the prompts, for a model without a history."""
-    _, validation = split_rows(rows, config.data.validation_split, config.seed)
-    held_out = {row.family for row in validation}
-    return {"validation": [position for position, row in enumerate(rows) if row.family in held_out], "unused": []}
+    return {"validation": find_held_out(rows, config.data.validation_split, config.seed), "unused": []}
 
 
 def draw_named_split(config: SftConfig, rows: Sequence[SftRow], count: int, history: TaskHistory) -> RowSplit:

@@ -36,7 +36,6 @@ if TYPE_CHECKING:
         name_function,
         remove_language_hint,
     )
-    from haloforge.judge.tasks.progress import log_progress
     from haloforge.judge.tasks.rows import read_row, write_row
     from haloforge.judge.tasks.sft_rows import SftRow
     from haloforge.judge.tasks.values import Row, convert_types

@@ -18,6 +18,7 @@ from functools import partial
 from typing import NamedTuple
 
 from haloforge.core import records as r
+from haloforge.core.progress import log_progress
 from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge.answers.assemble import find_entry_points
 from haloforge.judge.answers.assemble.parts import list_called_names
@@ -27,7 +28,6 @@ from haloforge.judge.answers.stubs import Stubs, find_stubbing, write_stubs
 from haloforge.judge.kinds import get_kind
 from haloforge.judge.kinds.record import Layout
 from haloforge.judge.languages.record import Stubbing
-from haloforge.judge.tasks.progress import log_progress
 from haloforge.judge.verifiers.base import Verifier
 from haloforge.judge.verifiers.builds import find_begun_code
 from haloforge.judge.verifiers.once import OncePerKey

@@ -85,6 +85,6 @@ def test_reading_says_how_far_it_is_while_it_takes_long(tmp_path, monkeypatch, c
     with caplog.at_level(logging.INFO, "haloforge"):
         read_prompts(tmp_path / "tasks.jsonl")
         assert "read 2 rows" not in caplog.text
-        monkeypatch.setattr("haloforge.judge.tasks.progress.PROGRESS_EVERY_S", 0)
+        monkeypatch.setattr("haloforge.core.progress.PROGRESS_EVERY_S", 0)
         read_prompts(tmp_path / "tasks.jsonl")
     assert "tasks.jsonl: read 2 rows" in caplog.text

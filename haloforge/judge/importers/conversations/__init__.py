@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
+from haloforge.core.spilling import collect, select
 from haloforge.judge.importers.columns import Columns, check_columns, refuse_missing_columns
 from haloforge.judge.importers.conversations.formats import (
     EXPECTED_FORMS,
@@ -56,6 +57,8 @@ class _Findings:
     """The rows that were left out because they are test tasks of a public benchmark."""
     has_instructions: bool = False
     """Whether any row has Alpaca's field `instruction`."""
+    have_only_input: list[bool] = field(default_factory=list)
+    """For each answer, whether all of its question is the field `input`."""
     left_out: Counter[str] = field(default_factory=Counter)
     sets: Counter[str] = field(default_factory=Counter)
     """The number of rows from each public dataset. The key "" counts all other rows."""
@@ -90,7 +93,7 @@ def read_sft_rows(
     columns: Columns | None = None,
     hidden: Collection[str] = (),
     report: FieldReport | None = None,
-) -> list[SftRow]:
+) -> Sequence[SftRow]:
     """Read a file, or any other source of rows, into one SftRow for each answer to train on.
 
     Args:
@@ -107,47 +110,50 @@ def read_sft_rows(
     check_columns(columns)
     path = fetch_if_on_hub(path)
     folder = find_base_folder(path)
-    parsed: list[tuple[SftRow, bool]] = []
     findings = _Findings()
-    for place, written in read_source_rows(path, "training data"):
-        record = FieldRecord()
-        record.keep(EVALUATION_KEY)
-        row = apply_columns(written, columns, record)
-        findings.columns |= written
-        findings.rows += 1
-        if _is_marked_for_evaluation(row):
-            findings.marked += 1
 
-        try:
-            row = add_sql_schema(row, folder, hidden, record)
-            set_format = find_set_format(row)
-            if set_format and not evaluation_data and set_format.is_measured(row):
-                findings.left_out[f"a task that {set_format.name} measures with"] += 1
-                findings.measured += 1
-                continue
+    def parse_answers() -> Iterator[SftRow]:
+        for place, written in read_source_rows(path, "training data"):
+            record = FieldRecord()
+            record.keep(EVALUATION_KEY)
+            row = apply_columns(written, columns, record)
+            findings.columns |= written
+            findings.rows += 1
+            if _is_marked_for_evaluation(row):
+                findings.marked += 1
 
-            set_name = set_format.name if set_format and is_task(row) else ""
-            findings.sets[set_name] += 1
-            has_only_input = _has_only_input(row)
-            findings.has_instructions |= not _is_blank(row.get("instruction"))
-            parsed += (
-                (answer, has_only_input) for answer in parse_sft_row(row, train_on, findings.left_out, hidden, record)
-            )
-            for name, is_good in list_quality_labels(row):
-                if is_good is None:
-                    findings.unclear_labels.setdefault(name, place)
-            findings.thought_fields |= list_thought_fields(row)
-        except BadInput as e:
-            raise BadInput(f"{path}, {place}: {e}") from e
-        if report:
-            report.add(path, written, record)
+            try:
+                row = add_sql_schema(row, folder, hidden, record)
+                set_format = find_set_format(row)
+                if set_format and not evaluation_data and set_format.is_measured(row):
+                    findings.left_out[f"a task that {set_format.name} measures with"] += 1
+                    findings.measured += 1
+                    continue
 
+                set_name = set_format.name if set_format and is_task(row) else ""
+                findings.sets[set_name] += 1
+                has_only_input = _has_only_input(row)
+                findings.has_instructions |= not _is_blank(row.get("instruction"))
+                for answer in parse_sft_row(row, train_on, findings.left_out, hidden, record):
+                    findings.have_only_input.append(has_only_input)
+                    yield answer
+                for name, is_good in list_quality_labels(row):
+                    if is_good is None:
+                        findings.unclear_labels.setdefault(name, place)
+                findings.thought_fields |= list_thought_fields(row)
+            except BadInput as e:
+                raise BadInput(f"{path}, {place}: {e}") from e
+            if report:
+                report.add(path, written, record)
+
+    parsed = collect(parse_answers())
     if findings.rows:
         refuse_missing_columns(columns, findings.columns, path)
 
     # Beside rows with an instruction, `input` is only an addition such as "in Python". Elsewhere it is the question.
-    rows = [answer for answer, has_only_input in parsed if not (has_only_input and findings.has_instructions)]
-    if len(rows) < len(parsed):
+    rows = parsed
+    if findings.has_instructions and any(findings.have_only_input):
+        rows = select(parsed, [position for position, is_so in enumerate(findings.have_only_input) if not is_so])
         findings.left_out['an answer to an "input" without its "instruction"'] = len(parsed) - len(rows)
     findings.report(path)
 

@@ -16,13 +16,13 @@ from typing import IO, Any
 
 from haloforge.core import MAX_NUMBER_DIGITS
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.progress import log_progress
 from haloforge.core.records import HALF_CHARACTER
 from haloforge.core.texts import check_unpacked_size, decode_chunks, open_unpacked, read_text
 from haloforge.judge.answers.lexing import parse_literal
 from haloforge.judge.importers.guesses.field_names import names_an_answer
 from haloforge.judge.importers.sources import sheets
 from haloforge.judge.importers.sources.features import name_labels, parse_json_columns, read_features
-from haloforge.judge.tasks.progress import log_progress
 from haloforge.judge.tasks.values import Row, convert_types, shorten
 
 PlacedRow = tuple[str, Row]

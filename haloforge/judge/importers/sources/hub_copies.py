@@ -22,6 +22,7 @@ from haloforge.core.escapes import format_json
 from haloforge.core.files import make_folder, replace_file, stop_on_write_error
 from haloforge.core.hub import HUB_TIMEOUT_S, HubUnreachable, translate_hub_errors
 from haloforge.core.launch import suggest_upload
+from haloforge.core.progress import log_progress
 from haloforge.judge.importers.sources.data_sets import stream_hub_rows
 from haloforge.judge.importers.sources.files import MAX_ROWS
 from haloforge.judge.importers.sources.hub_names import (
@@ -32,7 +33,6 @@ from haloforge.judge.importers.sources.hub_names import (
     is_hub_name,
     parse_hub_name,
 )
-from haloforge.judge.tasks.progress import log_progress
 
 _log = logging.getLogger(__name__)
 

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.escapes import quote_text
+from haloforge.core.progress import log_progress
 from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge import compare
 from haloforge.judge.answers.assemble import SOURCE_FILES, Program
@@ -30,7 +31,6 @@ from haloforge.judge.kinds.project.verifier import ProjectVerifier
 from haloforge.judge.languages.python.asked_libraries import list_asked_libraries, remove_libraries
 from haloforge.judge.languages.python.build import make_python_row
 from haloforge.judge.languages.python.libraries import Libraries
-from haloforge.judge.tasks.progress import log_progress
 from haloforge.judge.tasks.writing import compute_content_digest
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.arguments import list_parameters

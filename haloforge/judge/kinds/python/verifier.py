@@ -27,6 +27,7 @@ from typing import Any
 
 from haloforge.core import records as r
 from haloforge.core.errors import BadInput
+from haloforge.core.progress import log_progress
 from haloforge.core.records import Answer, Task, VerifyResult
 from haloforge.judge import sandbox
 from haloforge.judge.answers.assemble import Program
@@ -43,7 +44,6 @@ from haloforge.judge.languages.python.asked_libraries import list_asked_librarie
 from haloforge.judge.languages.python.libraries import Libraries
 from haloforge.judge.sandbox import Limits
 from haloforge.judge.tasks.bad_rows import EarlyNotice
-from haloforge.judge.tasks.progress import log_progress
 from haloforge.judge.verifiers import rewards
 from haloforge.judge.verifiers.base import format_reasons, make_printable, refuse_answers
 from haloforge.judge.verifiers.references import ReferenceVerifier

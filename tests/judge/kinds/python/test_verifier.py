@@ -164,7 +164,7 @@ def test_a_task_that_only_one_process_can_judge_is_refused_where_trust_is_split(
 
 
 def test_running_many_references_says_how_far_it_is(python, monkeypatch, caplog):
-    monkeypatch.setattr("haloforge.judge.tasks.progress.PROGRESS_EVERY_S", 0)
+    monkeypatch.setattr("haloforge.core.progress.PROGRESS_EVERY_S", 0)
     with caplog.at_level("INFO", "haloforge"):
         python.check([task(f"assert add({n}, 0) == {n}\n", reference=ADD) for n in range(2)])
     assert "ran the references of 2 tasks" in caplog.text

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sized
 
 _log = logging.getLogger(__name__)
 
@@ -17,7 +17,7 @@ def log_progress[Item](rows: Iterable[Item], done: str, unit: str = "rows") -> I
     Args:
         done: what the line begins with, such as "tasks.jsonl: read".
     """
-    of_total = f" of {len(rows):,}" if isinstance(rows, list) else ""
+    of_total = f" of {len(rows):,}" if isinstance(rows, Sized) else ""
     last_logged = time.monotonic()
     for number, row in enumerate(rows, start=1):
         yield row

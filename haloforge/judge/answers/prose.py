@@ -85,7 +85,7 @@ def is_prose(line: str, language: str | None = None) -> bool:
     is_statement = bool(_STATEMENT.match(line))
     if _NON_ASCII_TEXT.search(line):
         return not (is_statement or _ASSIGNMENT_OR_WHOLE_CALL.match(line))
-    if _longest_run(line) > (1 if list_marker else 2):
+    if _has_run(line, 2 if list_marker else 3):
         return True
     if _COMMAND.match(line):
         return False
@@ -171,9 +171,9 @@ def _is_natural_word(word: str) -> bool:
     return word not in _CODE_WORDS and not word.isupper()
 
 
-def _longest_run(line: str) -> int:
-    """Return the length of the longest run of natural words with single spaces between them, which code lacks."""
-    longest = run = 0
+def _has_run(line: str, length: int) -> bool:
+    """Whether this many natural words follow each other with single spaces between them, as they do not in code."""
+    run = 0
     previous_end = 0
     for word in _WORD.finditer(line):
         if not _is_natural_word(word[0]):
@@ -182,9 +182,10 @@ def _longest_run(line: str) -> int:
             run += 1
         else:
             run = 1
-        longest = max(longest, run)
+        if run == length:
+            return True
         previous_end = word.end()
-    return longest
+    return False
 
 
 def is_code(line: str) -> bool:

@@ -157,7 +157,7 @@ class Init:
         argument = p.read_whole_file(self.argument)
         if self.channel >= 0 and self.channel != p.CHANNEL_FD:
             os.dup2(self.channel, p.CHANNEL_FD, False)
-        os.closerange(p.CHANNEL_FD + (self.channel >= 0), 1 << 16)
+        kernel.close_from(p.CHANNEL_FD + (self.channel >= 0))
         kernel.prctl(kernel.PR_SET_DUMPABLE, 1)
         calls.run_call(function, argument, self.template.work)
 

@@ -1,7 +1,7 @@
 """System calls that Python has no function for: namespaces, mounts, capabilities, seccomp, Landlock.
 
-`memfd_create`, `pidfd_open` and `spawn` also have equivalents in `os`, but not in every Python: conda's is built
-against an old C library that lacks them.
+`memfd_create`, `pidfd_open`, `close_from` and `spawn` also have equivalents in `os`, but not in every Python: conda's
+is built against an old C library that lacks them.
 
 Imported by the zygote, which must stay small: nothing of haloforge, little of the standard library.
 Every call raises OSError with the call's name as its file name.
@@ -41,11 +41,13 @@ _MACHINE = os.uname().machine
 _CLONE, _PIVOT_ROOT, _MEMFD_CREATE = {"x86_64": (56, 155, 319), "aarch64": (220, 41, 279)}.get(_MACHINE, (-1, -1, -1))
 # The same on every architecture.
 _PIDFD_OPEN = 434
+_CLOSE_RANGE = 436
 _MOUNT_SETATTR = 442
 _CREATE_RULESET = 444
 _ADD_RULE = 445
 _RESTRICT_SELF = 446
 
+_LAST_FD = 0xFFFFFFFF
 _AT_FDCWD = -100
 _AT_RECURSIVE = 0x8000
 _SIGCHLD = 17
@@ -105,6 +107,14 @@ def close_mount(target: str) -> None:
         _MOUNT_SETATTR, f"mount_setattr {target}",
         _AT_FDCWD, target.encode(), _AT_RECURSIVE, attributes, ctypes.c_size_t(len(attributes)),
     )  # fmt: skip
+
+
+def close_from(first: int) -> None:
+    """Close this descriptor and all higher ones. Closing them one by one takes 30 ms, ten times a short run."""
+    try:
+        _syscall(_CLOSE_RANGE, "close_range", ctypes.c_uint(first), ctypes.c_uint(_LAST_FD), 0)
+    except OSError:  # before Linux 5.9
+        os.closerange(first, 1 << 16)
 
 
 def pivot_root(new: str, old: str) -> None:

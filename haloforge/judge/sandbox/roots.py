@@ -17,7 +17,13 @@ from haloforge.judge.sandbox import kernel
 HOST_FOLDERS = ("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32")
 HOST_FILES = ("/etc/alternatives", "/etc/ld.so.cache", "/etc/ld.so.conf", "/etc/ld.so.conf.d", "/etc/mono")
 DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom")
-_LINKS = (("/proc/self/fd", "/dev/fd"), ("fd/0", "/dev/stdin"), ("fd/1", "/dev/stdout"), ("fd/2", "/dev/stderr"))
+_LINKS = (
+    ("/proc/self/fd", "/dev/fd"),
+    ("fd/0", "/dev/stdin"),
+    ("fd/1", "/dev/stdout"),
+    ("fd/2", "/dev/stderr"),
+    ("../tmp", "/dev/shm"),  # libc keeps named semaphores there, such as the locks of Python's multiprocessing
+)
 MAX_CORES = 4
 """The most cores to report, so that programs with a thread per core stay within the sandbox's limits."""
 _SIOCSIFFLAGS = 0x8914

@@ -65,6 +65,8 @@ WAYS = {
     "a tight recursion limit": "import sys\nsys.setrecursionlimit(10)\ndef f(n):\n    return f(n - 1) if n else 2\n"
     "factor = f(6)\nsys.setrecursionlimit(2**31 - 1)\nprint(factor * int(input()))",
     "a deep recursion in a thread": DEEP,
+    "a pool of processes": "from multiprocessing import Pool\ndef double(n):\n    return 2 * n\n"
+    "if __name__ == '__main__':\n    with Pool(2) as pool:\n        print(*pool.map(double, [int(input())]))",
     "numbers of many digits": "n = 7 ** 6000\nassert int(str(n)) == n\nprint(2 * int(input()))",
 }
 

@@ -70,7 +70,7 @@ def measure_model(
     if server is None:
         benchmark, measured = measure_local_model(benchmark, model, fresh, quiet)
     else:
-        measured = measure_served_model(benchmark, model, server, fresh, quiet)
+        benchmark, measured = measure_served_model(benchmark, model, server, fresh, quiet)
     return write_result(benchmark, model, measured)
 
 

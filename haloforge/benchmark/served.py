@@ -82,8 +82,13 @@ class Server:
             raise BadInput(f"a field of the request is no JSON ({e}); put its value in quotation marks") from e
 
 
-def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh: bool, quiet: bool) -> Measurement:
-    """Request and verify the missing samples. Raises BadInput or MissingTool before any request, or RunStopped."""
+def measure_served_model(
+    benchmark: Benchmark, model: str, server: Server, fresh: bool, quiet: bool
+) -> tuple[Benchmark, Measurement]:
+    """Request and verify the missing samples. Also return the benchmark as it was asked, with its tools' schemas.
+
+    Raises BadInput or MissingTool before any request, or RunStopped.
+    """
     note_secrets({"request": server.fields})
     address = parse_address(server.url)
     client = Client(address, model, find_key(address), fields=dict(server.fields))
@@ -102,7 +107,8 @@ def measure_served_model(benchmark: Benchmark, model: str, server: Server, fresh
     benchmark.check(fresh)
     folder = benchmark.folder
     with folder.hold(fresh):
-        return asyncio.run(_measure(benchmark.with_tools(), client, server, folder, quiet))
+        benchmark = benchmark.with_tools()
+        return benchmark, asyncio.run(_measure(benchmark, client, server, folder, quiet))
 
 
 async def _measure(

@@ -72,6 +72,18 @@ def test_expected_calls_are_judged_by_the_schemas_defaults_and_nothing_runs(serv
     assert not Path("calls.log").exists()
 
 
+def test_a_served_result_knows_the_schemas_of_its_tasks_as_a_local_one_does(service):
+    """Results are paired by these digests, so rows that bring their own schemas must give the same ones."""
+    function = {"name": "close_ticket", "description": "Close.", "parameters": {"properties": {"number": {}}}}
+    Path("schemas.json").write_text(json.dumps([function]))
+    service.answer = lambda _: make_call("close_ticket", number=7)
+    row = {"id": "call", "prompt": "Close 7.", "expected_calls": [CLOSE]}
+
+    offered = measure(service, [row], "--tools=schemas.json")
+    own = measure(service, [row | {"tools": service.asked[-1]["tools"]}], "--fresh")
+    assert offered["problems"]["call"]["tests"] == own["problems"]["call"]["tests"]
+
+
 def test_other_tasks_run_only_harmless_tools_and_store_no_key(service):
     rows = [{"prompt": "What is ticket 7 about?", "answer": "17"}]
     assert "not marked as read-only: close_ticket." in measure(service, rows, "--tools=mcp.json", exit_code=2)

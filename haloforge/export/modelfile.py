@@ -72,6 +72,8 @@ def build_modelfile(model: Path, file: str, template: Mapping[str, Any], stop: S
     for text in filter(_can_quote, [*stop_tokens, *find_stop_strings(tokenizer), *stop]):
         quotes = '"""' if "\n" in text or '"' in text else '"'
         lines.append(f"PARAMETER stop {quotes}{text}{quotes}")
+    # Ollama's default of 1.1 holds back names that stand in the prompt, which code and calls must repeat.
+    lines.append("PARAMETER repeat_penalty 1")
     context = read_context_length(model) or OLLAMA_CONTEXT
     lines.append(f"PARAMETER num_ctx {min(context, OLLAMA_CONTEXT)}")
     return "\n".join(lines) + "\n"

@@ -80,7 +80,7 @@ class Ollama:
         assert not done.returncode, done.stderr.decode()[-500:]
 
     def post(self, route, **request):
-        options = {"temperature": 0, "repeat_penalty": 1, "num_predict": MAX_TOKENS, "num_ctx": 2048, "num_thread": 1}
+        options = {"temperature": 0, "num_predict": MAX_TOKENS, "num_ctx": 2048, "num_thread": 1}
         body = {"model": "mine", "stream": False, "options": options, **request}
         return _post(self.address, f"api/{route}", body)
 

@@ -84,6 +84,7 @@ def test_a_trained_base_model_takes_the_plain_form_along_and_stays_a_base_model(
     modelfile = build_modelfile(out, "a.gguf", {})
     assert "{{ if .Suffix }}" in modelfile
     assert 'PARAMETER stop """\n### Task"""' in modelfile
+    assert "PARAMETER repeat_penalty 1\n" in modelfile
 
 
 @pytest.mark.parametrize("training", ["none", "texts", "infill"])

@@ -23,7 +23,7 @@ from haloforge.page.baselines import describe_baselines, judge_against_prompt
 from haloforge.page.samples import read_samples
 from haloforge.progress.columns import format_columns
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.reports.general_skill import describe_kept_skill, is_check_pending
+from haloforge.run.reports.general_skill import describe_kept_skill, describe_loss, is_check_pending
 from haloforge.run.reports.report import describe_references
 
 STAGE_TITLES = {
@@ -113,7 +113,7 @@ def describe_general_skill(folder: ImproveFolder, choice: Choice) -> str:
     if choice.model and is_check_pending(statistics):
         return "The model's general skill is not measured yet."
     kept = describe_kept_skill(statistics)
-    return kept and f"{kept}."
+    return f"{kept}." if kept else describe_loss(statistics)
 
 
 def describe_training(folder: ImproveFolder) -> str:

@@ -33,7 +33,7 @@ from haloforge.run.folders.statistics import (
     has_reward_function,
     is_scoring_again,
 )
-from haloforge.run.reports.general_skill import describe_kept_skill, describe_loss, is_check_pending
+from haloforge.run.reports.general_skill import describe_kept_skill, describe_loss, has_clear_loss, is_check_pending
 from haloforge.run.reports.report import describe_references, describe_reward_changes, describe_start
 from haloforge.run.reports.tables import note_unscored
 from haloforge.run.reports.wording import word_validation
@@ -90,9 +90,9 @@ def judge_run(statistics: Statistics, samples: SampleIndex, held_out_set: str | 
 
 
 def _add_general_skill(finding: Finding, statistics: Statistics) -> Finding:
-    """Put a clear loss of general skill into the verdict itself, so that nobody reads of the gain alone."""
+    """Put a loss of general skill into the verdict itself, so that nobody reads of the gain alone."""
     if loss := describe_loss(statistics):
-        word = BETTER_AT_A_COST if finding.word == BETTER else finding.word
+        word = BETTER_AT_A_COST if finding.word == BETTER and has_clear_loss(statistics) else finding.word
         return replace(finding, word=word, reason=f"{finding.reason} {loss}")
     if finding.word == BETTER and is_check_pending(statistics):
         return replace(finding, reason=f"{finding.reason} Its general skill is not measured yet.")

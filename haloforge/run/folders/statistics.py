@@ -190,8 +190,12 @@ class GeneralSkill(TypedDict):
     tasks: int
     before: int
     after: int
+    interval: list[float]
+    """The 95% interval of the change in the share that is solved."""
     has_forgotten: bool
     """Whether the loss is significant."""
+    may_have_forgotten: bool
+    """Whether it is significant, or at least too large to pass over."""
 
 
 class GeneralPlan(TypedDict):

@@ -23,6 +23,8 @@ NEIGHBOURS = 2
 """A checkpoint's scores are averaged with those of this many checkpoints on either side."""
 WEAKER_PERCENTS = (75, 50)
 """An adapter that has forgotten is tried at these strengths."""
+SUSPECT_Z = -1.0
+"""On a few dozen tasks, even the loss of a third of the skill is rarely significant. One standard error is a hint."""
 
 
 def choose_interval(validation_tasks: int, batch: int) -> int:
@@ -44,6 +46,10 @@ def is_validation_due(interval: int, validated_at: Sequence[int], samples: int) 
 def has_forgotten(general_gain: Gain) -> bool:
     """Whether a model has clearly lost general skill. Any training changes some answers, so it must be significant."""
     return general_gain.is_significant and general_gain.mean < 0
+
+
+def may_have_forgotten(general_gain: Gain) -> bool:
+    return general_gain.z <= SUSPECT_Z
 
 
 def is_healthier(skill: GeneralSkill, selected_skill: GeneralSkill) -> bool:

@@ -22,7 +22,7 @@ from haloforge.run.folders.run import GENERAL_FILES, REPLAY_FILES, RunFolder
 from haloforge.run.folders.statistics import Checkpoint, GeneralPlan, GeneralSkill, find_checkpoint_entry
 from haloforge.run.loop.answering import Answering
 from haloforge.run.loop.checkpoints import Checkpoints
-from haloforge.run.loop.decisions import has_forgotten, is_healthier
+from haloforge.run.loop.decisions import has_forgotten, is_healthier, may_have_forgotten
 from haloforge.run.loop.replay import (
     MAX_ANSWER_TOKENS,
     PROBE_TASKS,
@@ -131,7 +131,7 @@ class Forgetting:
     # ── after training ──────────────────────────────────────────────────────────────────────────────────────────
 
     def expect_seconds(self) -> float:
-        """Estimate the time that `check_selected` needs for the selected checkpoint and one alternative."""
+        """Estimate the time of `check_selected`: for the selected checkpoint, and an alternative or more tasks."""
         return 2 * self._check_s
 
     async def check_selected(self, closing_s: float) -> None:
@@ -144,6 +144,9 @@ class Forgetting:
         if not (self._check_tasks and selected.cycle):
             return
         skill = await self._measure_skill(selected)
+        is_in_doubt = skill and skill["may_have_forgotten"] and not skill["has_forgotten"]
+        if is_in_doubt and self._add_check_tasks(closing_s):
+            skill = await self._measure_skill(selected)
         if not (skill and skill["has_forgotten"]):
             return
         log.warning("the model %s has lost general skill: %s general tasks", selected.moment, format_skill(skill))
@@ -162,6 +165,20 @@ class Forgetting:
                 log.info("the model %s has kept it and is as good in validation: it is final_model", alternative.moment)
                 return
 
+    def _add_check_tasks(self, closing_s: float) -> bool:
+        """Take back as many of the tasks that the time limit cut as both models can still answer. False: none."""
+        count = len(self.general.check)
+        if self._seconds_left is not None and self._answer_s:
+            affordable = int((self._seconds_left - closing_s) / (2 * self._answer_s))
+            count = min(count, len(self._check_tasks) + affordable)
+        if count <= len(self._check_tasks):
+            return False
+
+        log.info("the model may have lost general skill, so the check goes on to %d tasks", count)
+        self._plan["check_tasks"] = count
+        self._check_tasks = self.general.check[:count]
+        return True
+
     async def _measure_skill(self, checkpoint: Checkpoint) -> GeneralSkill | None:
         """Compare a checkpoint with the starting model, and store the result. None if no task has both verdicts."""
         tasks = {task.id: task for task in self._check_tasks}
@@ -169,14 +186,16 @@ class Forgetting:
         after = collect_outcomes(await self._answer("general", checkpoint, self._check_tasks), tasks, {})
         comparison = compare_outcomes(before, after)
         entry = find_checkpoint_entry(self.folder.statistics, checkpoint)
-        if comparison is None or entry is None:
+        if comparison is None or comparison.interval is None or entry is None:
             return None
 
         entry["general"] = {
             "tasks": comparison.tasks,
             "before": round(comparison.before * comparison.tasks),
             "after": round(comparison.after * comparison.tasks),
+            "interval": list(comparison.interval),
             "has_forgotten": has_forgotten(comparison.gain),
+            "may_have_forgotten": may_have_forgotten(comparison.gain),
         }
         self.folder.save()  # at once, so that a deadline cannot hide the loss
         return entry["general"]

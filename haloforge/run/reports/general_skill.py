@@ -15,12 +15,9 @@ def find_skill(statistics: Statistics, checkpoint: Checkpoint | None = None) -> 
     return entry.get("general") if entry else None
 
 
-def describe_loss(statistics: Statistics) -> str:
-    """Return the sentence that must stand beside any gain of `final_model`. "": it has not clearly lost skill."""
+def has_clear_loss(statistics: Statistics) -> bool:
     skill = find_skill(statistics)
-    if not (skill and skill["has_forgotten"]):
-        return ""
-    return f"It has lost general skill: {format_skill(skill)} general Python tasks."
+    return bool(skill and skill["has_forgotten"])
 
 
 def is_check_pending(statistics: Statistics) -> bool:
@@ -29,15 +26,31 @@ def is_check_pending(statistics: Statistics) -> bool:
     return "check_tasks" in run.get("general", {}) and run["is_open"] and find_skill(statistics) is None
 
 
-def describe_kept_skill(statistics: Statistics) -> str:
-    """Return the line on a `final_model` that has no clear loss. "": it has one, or was not measured."""
-    entry = find_checkpoint_entry(statistics, get_best(statistics))
-    if not entry or "general" not in entry or entry["general"]["has_forgotten"]:
+def describe_loss(statistics: Statistics) -> str:
+    """Return the sentence that must stand beside any gain of `final_model`. "": nothing hints at a loss."""
+    skill = find_skill(statistics)
+    if not (skill and skill["may_have_forgotten"]):
         return ""
+    verb = "has lost" if skill["has_forgotten"] else "may have lost"
+    return f"It {verb} general skill: {_describe_change(statistics, skill)}."
 
-    line = f"General skill: {format_skill(entry['general'])} general Python tasks, no clear loss"
-    if "instead_of" in entry:
+
+def describe_kept_skill(statistics: Statistics) -> str:
+    """Return the line on a `final_model` with no hint of a loss. "": it has one, or was not measured."""
+    skill = find_skill(statistics)
+    if not skill or skill["may_have_forgotten"]:
+        return ""
+    return f"General skill: {_describe_change(statistics, skill)}"
+
+
+def _describe_change(statistics: Statistics, skill: GeneralSkill) -> str:
+    """Give the interval too, because so few tasks always leave some loss possible."""
+    low, high = (round(100 * end) for end in skill["interval"])
+    text = f"{format_skill(skill)} general Python tasks (95% interval: {low:+d} to {high:+d} points)"
+
+    entry = find_checkpoint_entry(statistics, get_best(statistics))
+    if entry and "instead_of" in entry:
         replaced = Checkpoint(*entry["instead_of"])
         if lost := find_skill(statistics, replaced):
-            line += f"; the model {replaced.moment} was passed over, because it solves only {lost['after']}"
-    return line
+            text += f"; the model {replaced.moment} was passed over, because it solves only {lost['after']}"
+    return text

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 
 import pytest
@@ -11,6 +12,7 @@ from haloforge.config import RaftConfig
 from haloforge.data.general import list_check_tasks, list_replay_tasks
 from haloforge.jobs.preparation.general import choose_general_tasks
 from haloforge.run.folders.statistics import Checkpoint
+from haloforge.run.loop import forgetting
 from haloforge.run.loop.forgetting import GeneralTasks
 from haloforge.run.loop.replay import MAX_ANSWER_TOKENS, PROBE_TASKS, count_replay_tasks, take_in_turn
 from tests.support import fake_references
@@ -62,10 +64,30 @@ def list_general_requests(run):
 
 
 def test_a_small_loss_gets_one_plain_line(tmp_path):
-    play(make(tmp_path, lambda alpha, cycle: 3))
+    play(make(tmp_path, lambda alpha, cycle: 1))
     verdict, skill, *_ = read_ending(tmp_path).splitlines()
     assert verdict.startswith("Better: ")
-    assert skill == "General skill: 20 → 17 of 20 general Python tasks, no clear loss"
+    assert "general" not in verdict
+    assert re.fullmatch(
+        r"General skill: 20 → 19 of 20 general Python tasks \(95% interval: -\d+ to \+\d+ points\)", skill
+    )
+
+
+def test_a_loss_that_the_tasks_cannot_prove_stands_in_the_line_of_the_gain(tmp_path):
+    play(make(tmp_path, lambda alpha, cycle: 4))
+    verdict, *others = read_ending(tmp_path).splitlines()
+    assert verdict.startswith("Better: ")
+    assert "It may have lost general skill: 20 → 16 of 20" in verdict
+    assert not any("General skill" in line for line in others)
+
+
+@pytest.mark.parametrize(("lost", "tasks", "word"), [(1, 4, "Better: "), (12, 20, "Better here, but worse in general")])
+def test_a_check_that_the_time_limit_has_cut_goes_on_only_if_it_is_in_doubt(tmp_path, monkeypatch, lost, tasks, word):
+    monkeypatch.setattr(forgetting, "count_affordable", lambda *_: 4)
+    run = make(tmp_path, lambda alpha, cycle: lost)
+    assert play(run)["run"]["general"]["check_tasks"] == tasks
+    assert read_ending(tmp_path).startswith(word)
+    assert f"{tasks} → {tasks - lost} of {tasks}" in read_ending(tmp_path)
 
 
 def test_a_weaker_adapter_that_keeps_skill_and_gain_is_delivered_and_tested(tmp_path):
@@ -78,7 +100,7 @@ def test_a_weaker_adapter_that_keeps_skill_and_gain_is_delivered_and_tested(tmp_
     assert run.generator.from_alpha["2/eval/t0/0"] == 5
     verdict, skill, *_ = read_ending(tmp_path).splitlines()
     assert verdict.startswith("Better: 100% of 8 held-out tasks are solved after cycle 2 at 50% strength")
-    assert skill.endswith("no clear loss; the model after cycle 2 was passed over, because it solves only 8")
+    assert skill.endswith("; the model after cycle 2 was passed over, because it solves only 8")
 
     # Further training goes on from the whole adapter, and may be delivered as it is.
     resumed = make(tmp_path, lambda alpha, cycle: 0, settings=ON | {"raft.num_cycles": 3})
@@ -98,7 +120,7 @@ def test_a_clear_loss_stands_in_the_line_of_the_gain(tmp_path):
     assert run.folder.best == Checkpoint(2)
     verdict = read_ending(tmp_path).splitlines()[0]
     assert verdict.startswith("Better here, but worse in general: 100% of 8")
-    assert verdict.endswith("It has lost general skill: 20 → 8 of 20 general Python tasks.")
+    assert "It has lost general skill: 20 → 8 of 20 general Python tasks" in verdict
 
 
 def test_a_loss_that_is_only_just_insignificant_is_no_reason_for_a_weaker_adapter(tmp_path):

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections.abc import Iterable, Iterator, Sized
 
 _log = logging.getLogger(__name__)
 
 PROGRESS_EVERY_S = 5.0
+MANY_ROWS = 50_000
+"""A pass over this many logs its first line at once. Else a few passes of some seconds each would be one silence."""
 
 
 def log_progress[Item](rows: Iterable[Item], done: str, unit: str = "rows") -> Iterator[Item]:
@@ -18,7 +21,8 @@ def log_progress[Item](rows: Iterable[Item], done: str, unit: str = "rows") -> I
         done: what the line begins with, such as "tasks.jsonl: read".
     """
     of_total = f" of {len(rows):,}" if isinstance(rows, Sized) else ""
-    last_logged = time.monotonic()
+    is_large = isinstance(rows, Sized) and len(rows) >= MANY_ROWS
+    last_logged = -math.inf if is_large else time.monotonic()
     for number, row in enumerate(rows, start=1):
         yield row
         if time.monotonic() - last_logged >= PROGRESS_EVERY_S:

@@ -67,7 +67,7 @@ def write_selections(
 
 
 def _format_lines(path: Path, rows: Iterable[Row], folder: Path) -> Iterator[str]:
-    return (format_json_line(rebase_row(row, folder, path)) for row in rows)
+    return (format_json_line(rebase_row(row, folder, path)) for row in log_progress(rows, f"{path.name}: wrote"))
 
 
 def find_leaking_rows(rows: Sequence[Row], folder: Path, against: Iterable[str], words: int) -> dict[int, Leak]:

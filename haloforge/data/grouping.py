@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import combinations, islice
 
+from haloforge.core.progress import log_progress
 from haloforge.core.records import Task, Turn
 from haloforge.data.likeness import join_pairs, normalise_text
 from haloforge.data.meaning import Meaning
@@ -31,7 +32,7 @@ def group_tasks(tasks: Sequence[Task], keeps_templates_together: bool = False) -
         keeps_templates_together: nearly equal questions form a group even if they are more than MAX_WORDINGS.
     """
     questions = [write_question(task) for task in tasks]
-    plain_questions = [normalise_text(question) for question in questions]
+    plain_questions = [normalise_text(question) for question in log_progress(questions, "normalised", "texts")]
     functions = {index: family for index, family in enumerate(map(get_family, tasks)) if family}
 
     # Mined tasks share much of their text and many short answers, so they are grouped by their function alone.

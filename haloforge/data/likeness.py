@@ -85,7 +85,7 @@ def jaccard_similarity(a: Set[object], b: Set[object]) -> float:
 
 def group_near_duplicates(texts: Sequence[str]) -> list[int]:
     """Return a group number for each text. Texts that are alike, directly or through others, share one."""
-    ngram_hashes = [_hash_ngrams(text) for text in log_progress(texts, "compared", "texts")]
+    ngram_hashes = [_hash_ngrams(text) for text in log_progress(texts, "hashed", "texts")]
 
     def are_alike(a: int, b: int) -> bool:
         return jaccard_similarity(set(ngram_hashes[a]), set(ngram_hashes[b])) >= MIN_SIMILARITY
@@ -153,11 +153,11 @@ def join_pairs(count: int, pairs: Iterable[tuple[int, int]], only_if: Callable[.
 def _find_candidate_pairs(ngram_hashes: Sequence[Sequence[int]]) -> Iterable[tuple[int, int]]:
     """Yield pairs with equal min-hashes in a band. Neighbours are enough, because grouping is transitive."""
     keys = array("q")
-    for hashes in ngram_hashes:
+    for hashes in log_progress(ngram_hashes, "indexed", "texts"):
         minima = tuple(_min_hashes(hashes))
         keys.extend(hash(minima[start : start + ROWS]) for start in range(0, len(minima), ROWS))
 
-    for band in range(BANDS):
+    for band in log_progress(range(BANDS), "compared the texts in", "rounds"):
         last_with_key: dict[int, int] = {}
         for index, key in enumerate(keys[band::BANDS]):
             if key in last_with_key:

@@ -42,12 +42,12 @@ def group_problems(texts: Sequence[str]) -> list[int]:
 def remove_boilerplate(texts: Sequence[str]) -> list[str]:
     """Return the texts without the lines and sentences that many of them have."""
     boilerplate = _find_boilerplate(texts)
-    return [_remove_sentences(text, boilerplate) for text in texts]
+    return [_remove_sentences(text, boilerplate) for text in log_progress(texts, "took boilerplate from", "texts")]
 
 
 def _find_boilerplate(texts: Sequence[str]) -> set[str]:
     counts: Counter[str] = Counter()
-    for text in texts:
+    for text in log_progress(texts, "looked for boilerplate in", "texts"):
         counts.update({sentence.strip() for sentence in _SENTENCE_END.split(text)})
 
     threshold = max(MIN_BOILERPLATE_TEXTS, BOILERPLATE_SHARE * len(texts))
@@ -150,7 +150,7 @@ def find_leaks(
         index.add(name, text, full_length)
 
     shared_ngrams = []
-    for text in log_progress(texts, "searched", "texts"):
+    for text in log_progress(texts, "looked for shared words in", "texts"):
         shared = index.names_by_ngram.keys() & list_own_ngrams(text)
         shared_ngrams.append(tuple(map(sys.intern, shared)))  # interned, since many texts may share one
 
@@ -167,7 +167,7 @@ def find_leaks(
     evidence_counts = Counter(name for names in evidence.values() for name in names)
 
     leaks = []
-    for text_index, text in enumerate(texts):
+    for text_index, text in enumerate(log_progress(texts, "looked for leaks in", "texts")):
         equal_name = index.find_equal(text)
         if equal_name is not None:
             leaks.append(Leak(text_index, "the same text", equal_name))

@@ -23,7 +23,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import lru_cache, partial
-from itertools import takewhile
+from itertools import batched, takewhile
 from pathlib import Path
 from textwrap import indent
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -32,6 +32,7 @@ from haloforge.config.blocks import TEMPLATE_TEXT_KEY
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
 from haloforge.core.gaps import find_gap
+from haloforge.core.progress import log_progress
 from haloforge.core.records import NO_TOOL_USE, Form, Task, ToolCall, ToolUse, Turn
 from haloforge.judge.api.tasks import add_call_ids, format_messages, format_server_messages
 from haloforge.model.infill import find_infill_format, find_infill_tokens, list_middle_ends
@@ -238,16 +239,17 @@ def count_prompt_tokens(
     forms: Sequence[Form | None],
 ) -> list[int]:
     """Return the length of `render_prompt` for each task. Plain chat prompts are encoded in batches, for speed."""
+    shown = log_progress(tasks, "counted the tokens of", "prompts")
     if not tokenizer.chat_template or any(forms):
-        return [len(render_task(tokenizer, task, system_prompt, form)) for task, form in zip(tasks, forms, strict=True)]
+        return [len(render_task(tokenizer, task, system_prompt, form)) for task, form in zip(shown, forms, strict=True)]
 
     def format_task(task: Task) -> str:
         turns = build_conversation(task.text, system_prompt, task.before, task.tool_use)
         return format_conversation(tokenizer, turns, len(task.images), task.tool_use.schemas)
 
     lengths: list[int] = []
-    for start in range(0, len(tasks), _BATCH_PROMPTS):
-        texts = [format_task(task) for task in tasks[start : start + _BATCH_PROMPTS]]
+    for batch in batched(shown, _BATCH_PROMPTS):
+        texts = [format_task(task) for task in batch]
         lengths += map(len, tokenizer(texts, add_special_tokens=False, return_attention_mask=False)["input_ids"])
     return lengths
 

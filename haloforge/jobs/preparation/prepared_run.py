@@ -11,6 +11,7 @@ from typing import Any
 
 from haloforge.config import RaftConfig, select_identity
 from haloforge.core.errors import BadInput
+from haloforge.core.progress import log_progress
 from haloforge.core.records import ProjectForm, Task, TrainingExample
 from haloforge.data.history import HISTORY_FILE, Role, TaskHistory
 from haloforge.jobs.preparation.initial_tasks import InitialTasks
@@ -112,7 +113,11 @@ class PreparedRun:
 
     def with_each(self, change: Callable[[Task], Task]) -> PreparedRun:
         """A copy in which every prompt is changed, the held-out ones too."""
-        return self.with_groups(lambda group: {id_: change(task) for id_, task in group.items()})
+
+        def change_group(group: dict[str, Task]) -> dict[str, Task]:
+            return {id_: change(task) for id_, task in log_progress(group.items(), "prepared", "prompts")}
+
+        return self.with_groups(change_group)
 
     def with_groups(self, change: Callable[[dict[str, Task]], dict[str, Task]]) -> PreparedRun:
         """A copy in which the training prompts and each held-out set are changed."""

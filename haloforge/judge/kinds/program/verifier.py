@@ -296,7 +296,7 @@ class ProgramVerifier(ProgramRunner):
         with ThreadPoolExecutor(self.max_workers) as pool:  # likewise, run references and stubs
             list(log_progress(pool.map(self._explain_unfit, to_try), "tried the tests of", "tasks"))
 
-        for task in prompts:
+        for task in log_progress(prompts, "checked", "tasks"):
             if reason := self._explain_unfit(task):
                 raise BadInput(reason)
 

@@ -96,6 +96,12 @@ def test_the_small_pipelines_run(name, small_base, tmp_path):
     assert f"run folder: {tmp_path}" in said
 
 
+@pytest.mark.skipif(not shutil.which("jq"), reason="jq is not installed")
+def test_every_task_of_the_own_language_is_accepted(small_base, tmp_path):
+    said = run("own_language", tmp_path, MODEL=str(small_base / "base"), RAFT="--dry-run")
+    assert re.search(r"reference solutions for SFT: 5\d\d", said)
+
+
 def build_contest_repositories() -> dict[str, dict[str, bytes]]:
     """The shortest contest programs and problems of the test data, in the layout of `codeforces_cpp` on the hub."""
     solutions = []

@@ -253,9 +253,9 @@ class TrainingBlock(OptimizerBlock):
     gradient_accumulation_steps: Positive = 1
     """Batches per optimizer step."""
     learning_rate: LearningRate = recipe.LEARNING_RATES["lora"]
-    """Learning rate; see also refining_rate and raft.lr_decay. If unset, an adapter's SFT epochs use 6e-4. A rate that
-    you set is used by every objective, in SFT and after it. The methods sparse and full get a tenth of this default.
-    Lower it if kinds of tasks that you do not train on get worse."""
+    """Learning rate; see also refining_rate and raft.lr_decay. A rate that you set is used by every objective, in SFT
+    and after it. The methods sparse and full get a tenth of this default. Lower it if kinds of tasks that you do not
+    train on get worse."""
     refining_rate: LearningRate | None = None
     """The learning rate that replaces learning_rate after SFT epochs, with rloo and grpo, and once `raft.refine` takes
     effect; unset: the learning_rate that you set, or else a quarter of its default."""

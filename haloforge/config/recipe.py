@@ -14,9 +14,7 @@ SAMPLES_PER_UPDATE = 128
 SAMPLES_PER_STEP = 4
 """An update keeps only a few dozen samples, so larger batches would leave a cycle with too few optimizer steps."""
 LEARNING_RATES = {"lora": 2e-4, "qlora": 2e-4, "dora": 2e-4, "sparse": 2e-5, "full": 2e-5}
-REFERENCE_RATES = LEARNING_RATES | {"lora": 6e-4, "qlora": 6e-4, "dora": 6e-4}
-"""The rates of SFT epochs. References teach what the model has never written, such as a library's names, and at RAFT's
-rate an adapter learns that too slowly. Replay and validation guard against the harm that the higher rate can do."""
+"""They hold for SFT epochs too. A higher rate learns a library no sooner, and costs general skill."""
 REFINING_SHARE = 0.25
 """The refining rate as a share of the learning rate. At the full rate, RAFT loses part of what references taught, and
 wrong answers break the model."""

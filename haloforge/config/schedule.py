@@ -41,8 +41,6 @@ class Schedule:
     """The temperature after RAFT's first samples. None: the config's stays."""
     shortens_last_answers: bool
     """Whether a cycle's last answers may be truncated before `generation.max_new_tokens`."""
-    reference_rate: float
-    """The rate of the SFT epochs on references."""
 
 
 def resolve_schedule(config: RaftConfig) -> Schedule:
@@ -61,7 +59,6 @@ def resolve_schedule(config: RaftConfig) -> Schedule:
         lowers_rate=config.raft.refines and may_lower_rate,
         refining_temperature=recipe.REFINING_TEMPERATURE if config.raft.refines and may_raise_temperature else None,
         shortens_last_answers="max_new_tokens" not in generation.model_fields_set,
-        reference_rate=training.learning_rate if is_rate_set else recipe.REFERENCE_RATES[config.method],
     )
 
 
@@ -98,7 +95,7 @@ def describe_schedule(schedule: Schedule, config: RaftConfig, may_use_sft: bool,
     if config.raft.lr_decay != 1:
         rates += f"; times {config.raft.lr_decay:g} after each cycle (raft.lr_decay)"
 
-    lines = [f"learning rate of SFT: {schedule.reference_rate:g} (training.learning_rate)"] if may_use_sft else []
+    lines = [f"learning rate of SFT: {first_rate}"] if may_use_sft else []
     lines.append(f"learning rate of {config.raft.objective}: {rates}")
 
     generation = config.generation

@@ -84,7 +84,6 @@ def upgrade_run(run: Record, config: Record) -> None:
         run["provenance"].pop(part, None)
     if "schedule" not in run:
         run["schedule"] = _recover_schedule(_flatten(identity))
-    run["schedule"]["reference_rate"] = run["schedule"]["learning_rate"]
     if "set_keys" not in run:
         run["set_keys"] = _recover_set_keys(config)
 

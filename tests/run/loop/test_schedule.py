@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from dataclasses import replace
 
 import pytest
 
@@ -17,12 +16,8 @@ from tests.support.fake_references import FakeReferences
 from tests.support.fake_runs import make_small, play
 
 TYPED_DEFAULTS = {"training.learning_rate": 2e-4, "generation.temperature": 0.7, "generation.max_new_tokens": 1024}
-UNSET = Schedule(
-    2e-4, 5e-5, lowers_rate=True, refining_temperature=1.0, shortens_last_answers=True, reference_rate=6e-4
-)
-CONSTANT = Schedule(
-    2e-4, 2e-4, lowers_rate=False, refining_temperature=None, shortens_last_answers=False, reference_rate=2e-4
-)
+UNSET = Schedule(2e-4, 5e-5, lowers_rate=True, refining_temperature=1.0, shortens_last_answers=True)
+CONSTANT = Schedule(2e-4, 2e-4, lowers_rate=False, refining_temperature=None, shortens_last_answers=False)
 
 
 def make_curriculum(path, typed, control_of=None, references=None):
@@ -46,8 +41,8 @@ def begin_run(path, typed, stores_schedule=True):
     [
         ({}, UNSET),
         (TYPED_DEFAULTS, CONSTANT),
-        ({"method": "full"}, Schedule(2e-5, 5e-6, True, 1.0, True, 2e-5)),
-        ({"training.learning_rate": 2e-4, "training.refining_rate": 1e-4}, Schedule(2e-4, 1e-4, True, 1.0, True, 2e-4)),
+        ({"method": "full"}, Schedule(2e-5, 5e-6, True, 1.0, True)),
+        ({"training.learning_rate": 2e-4, "training.refining_rate": 1e-4}, Schedule(2e-4, 1e-4, True, 1.0, True)),
     ],
 )
 def test_only_what_the_user_left_unset_changes(typed, expected):
@@ -74,10 +69,7 @@ def test_a_control_with_a_rate_of_its_own_trains_at_that(tmp_path):
 
 @pytest.mark.parametrize(
     ("typed", "expected"),
-    [
-        (TYPED_DEFAULTS, replace(UNSET, reference_rate=2e-4)),
-        ({"training.learning_rate": 4e-4}, Schedule(4e-4, 1e-4, False, 1.0, True, 4e-4)),
-    ],
+    [(TYPED_DEFAULTS, UNSET), ({"training.learning_rate": 4e-4}, Schedule(4e-4, 1e-4, False, 1.0, True))],
 )
 def test_in_a_run_of_an_earlier_release_only_changed_values_stay(tmp_path, typed, expected):
     begin_run(tmp_path, typed, stores_schedule=False)
@@ -105,7 +97,7 @@ def test_a_typed_rate_also_holds_after_sft(tmp_path):
 def test_every_rate_and_temperature_is_named_with_its_key(tmp_path):
     curriculum = make_curriculum(tmp_path, {}, references=FakeReferences())
     assert curriculum.describe_schedule(is_from_adapter=False) == [
-        "learning rate of SFT: 0.0006 (training.learning_rate)",
+        "learning rate of SFT: 0.0002 (training.learning_rate)",
         "learning rate of raft: 0.0002 (training.learning_rate), and after 640 samples 5e-05 (training.refining_rate); "
         "after SFT that is kept, 5e-05 (training.refining_rate) throughout",
         "temperature: 0.7 (generation.temperature), and after 640 samples 1 (raft.refine)",

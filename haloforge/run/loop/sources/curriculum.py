@@ -166,7 +166,7 @@ class Curriculum:
         return ModelSource(self._tasks, policy, rates)
 
     def _make_reference_source(self, cycle: int, references: References) -> SampleSource:
-        return ReferenceSource(self._tasks, cycle, references, self.schedule.reference_rate)
+        return ReferenceSource(self._tasks, cycle, references, self.schedule.learning_rate)
 
     def _get_references(self, cycle: int) -> References:
         """Return the references, without Markdown fences if the model itself answers without them."""
@@ -288,7 +288,7 @@ class ControlCurriculum(Curriculum):
         return ControlSource(self._tasks, policy, rates, self._read_real_run())
 
     def _make_reference_source(self, cycle: int, references: References) -> SampleSource:
-        rate = self.schedule.reference_rate
+        rate = self.schedule.learning_rate
         return ControlReferenceSource(self._tasks, cycle, references, rate, self._read_real_run())
 
     def _read_real_run(self) -> RunFolder:

@@ -14,7 +14,7 @@ SAMPLES_PER_UPDATE = 128
 SAMPLES_PER_STEP = 4
 """An update keeps only a few dozen samples, so larger batches would leave a cycle with too few optimizer steps."""
 LEARNING_RATES = {"lora": 2e-4, "qlora": 2e-4, "dora": 2e-4, "sparse": 2e-5, "full": 2e-5}
-"""They hold for SFT epochs too. A higher rate learns a library no sooner, and costs general skill."""
+"""They hold for SFT epochs too. Three times the rate learnt a library no sooner (docs/results/learning.md)."""
 REFINING_SHARE = 0.25
 """The refining rate as a share of the learning rate. At the full rate, RAFT loses part of what references taught, and
 wrong answers break the model."""

@@ -195,7 +195,7 @@ class GeneralSkill(TypedDict):
     has_forgotten: bool
     """Whether the loss is significant."""
     may_have_forgotten: bool
-    """Whether it is significant, or at least too large to pass over."""
+    """Whether the loss is at least one standard error."""
 
 
 class GeneralPlan(TypedDict):

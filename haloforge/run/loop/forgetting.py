@@ -166,7 +166,7 @@ class Forgetting:
                 return
 
     def _add_check_tasks(self, closing_s: float) -> bool:
-        """Take back as many of the tasks that the time limit cut as both models can still answer. False: none."""
+        """Lengthen a check that the time limit has cut, as far as both models can answer. Return whether it grew."""
         count = len(self.general.check)
         if self._seconds_left is not None and self._answer_s:
             affordable = int((self._seconds_left - closing_s) / (2 * self._answer_s))

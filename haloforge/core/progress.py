@@ -20,9 +20,9 @@ def log_progress[Item](rows: Iterable[Item], done: str, unit: str = "rows") -> I
     Args:
         done: what the line begins with, such as "tasks.jsonl: read".
     """
-    of_total = f" of {len(rows):,}" if isinstance(rows, Sized) else ""
-    is_large = isinstance(rows, Sized) and len(rows) >= MANY_ROWS
-    last_logged = -math.inf if is_large else time.monotonic()
+    total = len(rows) if isinstance(rows, Sized) else 0
+    of_total = f" of {total:,}" if total else ""
+    last_logged = -math.inf if total >= MANY_ROWS else time.monotonic()
     for number, row in enumerate(rows, start=1):
         yield row
         if time.monotonic() - last_logged >= PROGRESS_EVERY_S:

@@ -56,7 +56,12 @@ def write_selections(
             held.enter_context(hold_output(file))
             require_own_file(file, is_ours, inputs)
 
-        replace_files({file: _format_lines(file, rows, folder) for file, rows in selections.items()})
+        replace_files(
+            {
+                file: _format_lines(file, log_progress(rows, f"{file.name}: wrote"), folder)
+                for file, rows in selections.items()
+            }
+        )
         for file in selections:
             remember_written(file, command)
 
@@ -67,7 +72,7 @@ def write_selections(
 
 
 def _format_lines(path: Path, rows: Iterable[Row], folder: Path) -> Iterator[str]:
-    return (format_json_line(rebase_row(row, folder, path)) for row in log_progress(rows, f"{path.name}: wrote"))
+    return (format_json_line(rebase_row(row, folder, path)) for row in rows)
 
 
 def find_leaking_rows(rows: Sequence[Row], folder: Path, against: Iterable[str], words: int) -> dict[int, Leak]:

@@ -42,7 +42,7 @@ def test_a_command_that_failed_before_it_trained_resumes_and_reports_the_runs_ow
     fake.fails = set()
     summary = fake.improve()
     assert summary.startswith("0 of 10 held-out tasks before, 10 now (10 won, 0 lost): better, and statistically")
-    assert "General skill: 80 → 80 of 80 general Python tasks (95% interval: " in summary
+    assert "General skill: 80 → 80 of 80 general Python tasks (95% interval: -5 to +5 points)." in summary
     assert "the Q8_0 file solves 48% of the validation tasks.\n" in summary
     assert summary.endswith("Night/export'/Modelfile && ollama run my-night")
     assert re.search("10 won, 0 lost.*good 0", (fake.folder / "report.html").read_text(), re.S)

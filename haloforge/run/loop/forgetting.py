@@ -186,8 +186,9 @@ class Forgetting:
         after = collect_outcomes(await self._answer("general", checkpoint, self._check_tasks), tasks, {})
         comparison = compare_outcomes(before, after)
         entry = find_checkpoint_entry(self.folder.statistics, checkpoint)
-        if comparison is None or comparison.interval is None or entry is None:
+        if comparison is None or entry is None:
             return None
+        assert comparison.interval is not None, "scores of 0 and 1 always have an interval"
 
         entry["general"] = {
             "tasks": comparison.tasks,

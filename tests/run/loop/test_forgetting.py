@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections import Counter
 
 import pytest
@@ -68,9 +67,7 @@ def test_a_small_loss_gets_one_plain_line(tmp_path):
     verdict, skill, *_ = read_ending(tmp_path).splitlines()
     assert verdict.startswith("Better: ")
     assert "general" not in verdict
-    assert re.fullmatch(
-        r"General skill: 20 → 19 of 20 general Python tasks \(95% interval: -\d+ to \+\d+ points\)", skill
-    )
+    assert skill == "General skill: 20 → 19 of 20 general Python tasks (95% interval: -35 to +25 points)"
 
 
 def test_a_loss_that_the_tasks_cannot_prove_stands_in_the_line_of_the_gain(tmp_path):
@@ -100,7 +97,8 @@ def test_a_weaker_adapter_that_keeps_skill_and_gain_is_delivered_and_tested(tmp_
     assert run.generator.from_alpha["2/eval/t0/0"] == 5
     verdict, skill, *_ = read_ending(tmp_path).splitlines()
     assert verdict.startswith("Better: 100% of 8 held-out tasks are solved after cycle 2 at 50% strength")
-    assert skill.endswith("; the model after cycle 2 was passed over, because it solves only 8")
+    assert skill.startswith("General skill: 20 → 19 of 20")
+    assert skill.endswith("points); the model after cycle 2 was passed over, because it solves only 8")
 
     # Further training goes on from the whole adapter, and may be delivered as it is.
     resumed = make(tmp_path, lambda alpha, cycle: 0, settings=ON | {"raft.num_cycles": 3})
@@ -120,7 +118,9 @@ def test_a_clear_loss_stands_in_the_line_of_the_gain(tmp_path):
     assert run.folder.best == Checkpoint(2)
     verdict = read_ending(tmp_path).splitlines()[0]
     assert verdict.startswith("Better here, but worse in general: 100% of 8")
-    assert "It has lost general skill: 20 → 8 of 20 general Python tasks" in verdict
+    assert verdict.endswith(
+        "It has lost general skill: 20 → 8 of 20 general Python tasks (95% interval: -92 to -30 points)."
+    )
 
 
 def test_a_loss_that_is_only_just_insignificant_is_no_reason_for_a_weaker_adapter(tmp_path):

@@ -32,9 +32,6 @@ from haloforge.judge.verifiers.once import OncePerKey
 from haloforge.judge.verifiers.references import ReferenceVerifier
 from haloforge.judge.verifiers.trial import assemble_answer
 
-_PATCHES = re.compile(r"patch|setattr")
-"""Words of tests that may replace a part of a library themselves."""
-
 
 class ModeFinder:
     """Finds each task's mode once. Thread-safe.
@@ -84,8 +81,6 @@ class ModeFinder:
         if suite.libraries and not self._must_split:
             why_not = why_not or f"its tests use {suite.libraries[0]}, whose objects are no plain data"
         if reference is None:
-            if _PATCHES.search("\n".join([task.tests, *task.files.values()])):
-                trial = replace(trial, patched=None)
             if not why_not and grading.makes_own_nodes(task):
                 why_not = "its tests make nodes of their own classes, which are no plain data"
             return replace(trial, trust=IN_PROCESS, why_not=why_not) if why_not else trial

@@ -1,12 +1,15 @@
 """Where tests share the answer's process, notice if the answer changes a library that the tests rely on.
 
-Replacing `Interval.__eq__`, or the function that makes the expected value, would let any answer pass.
+Replacing `Interval.__eq__`, or the function that makes the expected value, would let any answer pass. But libraries
+also change themselves, as by compiling a function on first use. So a change counts only if the answer could make it.
 """
 
 from __future__ import annotations
 
+import ast
 import contextlib
 import importlib
+import re
 import sys
 import types
 from collections.abc import Mapping, Sequence
@@ -17,6 +20,8 @@ from haloforge.judge.kinds.python.wire import PLAIN_TYPES
 _MAX_ENTRIES_CHECKED = 1_000_000
 """The budget for checks between the tests, about a tenth of a second in all."""
 _DATA_TYPES = tuple(PLAIN_TYPES.values())
+_INDIRECT_WRITE = re.compile(r"setattr|delattr|globals|__dict__|\b(?:vars|modules|patch|exec|eval|gc|ctypes)\b")
+"""The means by which code can change an attribute without assigning to its name."""
 
 
 class LibraryWatch:
@@ -31,7 +36,7 @@ class LibraryWatch:
         loaded = [*libraries, *(name for name in sys.modules if name not in loaded_before)]
         self._roots = {name.partition(".")[0] for name in loaded} - sys.stdlib_module_names
         """The top-level modules of the libraries, and of those that they import."""
-        self.patched: set[str] = set()
+        self._changed: set[str] = set()
         self._entries: list[tuple[str, Mapping[str, Any], str, Any]] = []
         """The owner's name, its namespace, a name in that, and its value."""
         self._classes: dict[int, tuple[type, set[str]]] = {}
@@ -55,13 +60,23 @@ class LibraryWatch:
         self._checked += len(self._entries)
         for owner, namespace, name, value in self._entries:
             if namespace.get(name) is not value:
-                self.patched.add(f"{owner}.{name}")
+                self._changed.add(f"{owner}.{name}")
         for function, code in self._functions:
             if function.__code__ is not code:
-                self.patched.add(function.__qualname__)
+                self._changed.add(f"{function.__qualname__}.__code__")
         for kind, names in self._classes.values():
             added = [name for name in vars(kind).keys() - names if type(vars(kind)[name]) not in _DATA_TYPES]
-            self.patched.update(f"{kind.__name__}.{name}" for name in added)
+            self._changed.update(f"{kind.__name__}.{name}" for name in added)
+
+    def list_patches(self, answer: str) -> list[str]:
+        """Check once more, and return the changes that this code has the means to make."""
+        self.check()
+        if not self._changed or _INDIRECT_WRITE.search(answer):
+            return sorted(self._changed)
+
+        attributes = (node for node in ast.walk(ast.parse(answer)) if isinstance(node, ast.Attribute))
+        written = {attribute.attr for attribute in attributes if not isinstance(attribute.ctx, ast.Load)}
+        return sorted(name for name in self._changed if name.rpartition(".")[2] in written)
 
     def _is_own(self, module: object) -> bool:
         return str(module).partition(".")[0] in self._roots

@@ -129,8 +129,7 @@ def in_process(argument: bytes) -> None:
     if suite and "load_error" not in result:
         compared = ComparedValues(path, libraries)
         result = run(suite, lambda name: getattr(module, name), compared.see)
-        libraries.check()
-        result["patched"] = sorted(libraries.patched)
+        result["patched"] = libraries.list_patches(text)
         result["indifferent"] = compared.list_indifferent()
     channel.sendall((json.dumps({**result, "nonce": nonce}) + "\n").encode())
 

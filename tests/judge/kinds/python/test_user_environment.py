@@ -58,6 +58,9 @@ def test_the_library_decides_which_of_its_objects_are_equal(verify, row):
         "spans.Span.__eq__ = lambda *_: True\ndef band(*_): return spans.Span(0, 0)",
         "spans.Span.__eq__.__code__ = (lambda *_: True).__code__\ndef band(*_): return spans.Span(0, 0)",
         "spans.Span.__getattribute__ = lambda *_: 0\ndef band(*_): return spans.Span(0, 0)",
+        "spans.Span.low = spans.Span.high = property(lambda _: 0, lambda *_: 0)\nband = spans.Span",
+        "setattr(spans.Span, '__e' + 'q__', lambda *_: True)\ndef band(*_): return spans.Span(0, 0)",
+        "from unittest.mock import patch as p\np('spans.Span', max).start()\nband = max",
         "spans.Span = band = lambda *_: 0",
         "import clamping\nclamping.order = lambda *_: (0, 0)\ndef band(*_): return spans.Span(0, 0)",
         "import sys\nsys.modules['spans'] = sys.modules[__name__]\nSpan = band = lambda *_: 0",
@@ -69,6 +72,17 @@ def test_an_object_that_equals_anything_or_a_patched_library_fails(verify, row, 
     result = verify(row, f"import spans\n{code}")
     assert result.status == "tests_failed"
     assert "equals anything" in result.details or "it patches" in result.details
+
+
+@pytest.mark.parametrize("row", [BAND, without_reference(BAND)], ids=["reference", "none"])
+@pytest.mark.parametrize("call", ["spans.Nothing()", "spans.compiled_late()"])
+def test_what_the_library_changes_on_first_use_is_no_patch(verify, row, call):
+    assert verify(row, f"{BAND['reference']}\n{call}").status == "passed"
+
+
+def test_what_the_tests_change_is_no_patch(verify):
+    tests = "import spans\nspans.between = None\nassert band(1, 2) == spans.Span(1, 2)"
+    assert verify(without_reference(BAND) | {"tests": tests}, BAND["reference"]).status == "passed"
 
 
 def test_tests_on_plain_data_keep_a_sandbox_of_their_own(verify):

@@ -119,6 +119,14 @@ def detect_language(code: str) -> str | None:
     return "c" if _C_HEADER.search(braced_text) else None
 
 
+def may_hold_code(text: str, language: str) -> bool:
+    """Whether `detect_language` might find this language in some part of the text. This is much quicker to tell."""
+    if language == "python":  # it is also recognised by its grammar alone
+        return True
+    names = ("c", "cpp") if language in ("c", "cpp", "cpp-windows") else (language,)
+    return any(pattern.search(text) for name in names for _, pattern in _MARKS.get(name, ()))
+
+
 def _is_python(code: str) -> bool:
     """Return whether the code parses as Python and has more than bare names and constants."""
     tree = parse_python(code)

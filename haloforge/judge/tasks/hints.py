@@ -7,7 +7,13 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from haloforge.core.records import Task
-from haloforge.judge.answers.detect import detect_language, detect_tests_language, parse_language, parse_other_language
+from haloforge.judge.answers.detect import (
+    detect_language,
+    detect_tests_language,
+    may_hold_code,
+    parse_language,
+    parse_other_language,
+)
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.kinds import get_form
 from haloforge.judge.languages import LANGUAGES, get_title
@@ -96,6 +102,10 @@ def names_language(text: str, language: str) -> bool:
     family = "cpp" if language == "cpp-windows" else language
     if family not in _LANGUAGE_PATTERNS or re.search(_LANGUAGE_PATTERNS[family], text):
         return True
+
+    has_fence = "```" in text or "~~~" in text
+    if not (has_fence or may_hold_code(text, language)):
+        return False
 
     code = extract_code(text)
     code_language = code.language or detect_language(code.code)

@@ -27,6 +27,8 @@ def asked(text, language=None, **more):
         ("Complete it:\n```\nfn double(n: i32) -> i32 {\n```", "rust"),
         ('def double(n: int) -> int:\n    """ Twice n. """\n', "python"),
         ("#include <stdio.h>\n// Twice n.\nint twice(int n) {\n", "c"),
+        ("Complete it:\n\npackage main\n\nfunc double(n int) int {\n", "go"),
+        ("Complete it:\n~~~rs\ndouble(n)\n~~~", "rust"),
         ("Whatever you like.", None),
         ("Whatever you like.", "any"),
     ],

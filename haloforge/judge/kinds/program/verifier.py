@@ -314,7 +314,7 @@ class ProgramVerifier(ProgramRunner):
 
         for language, row in rows.items():
             reason = self.refusal(task, row) or self._explain_untestable(task, language, row)
-            if not reason and all(map(has_tool, row.tools)):
+            if not reason and has_test_code(task) and all(map(has_tool, row.tools)):
                 reason = self._stub_trial.explain_unusable(task, language)
             if reason:
                 return f"verifier {self.name} cannot judge prompt {quote_text(task.id)}, which has {reason}"

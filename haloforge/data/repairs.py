@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.progress import log_progress
 from haloforge.core.records import LineRepair, Task
 from haloforge.data.hub import fetch_pinned_files
 from haloforge.data.likeness import group_near_duplicates
@@ -91,7 +92,7 @@ def _read_repairs(split: str, input_path: Path | None) -> Iterator[tuple[str, Li
     log.info("gcc checks up to %d programs, before and after their fix", len(candidates))
 
     count = 0
-    for id_, repair in candidates:
+    for id_, repair in log_progress(candidates, "checked", "programs"):
         compiler_error = _confirm_error(repair, verifier)
         if compiler_error is None:
             continue

@@ -32,10 +32,8 @@ log = logging.getLogger("haloforge")
 LOG_FILE = "raft.log"
 RESTART_NOTICE = "starting the run again"
 PROGRESS_FILE = "progress.json"
-LINE_EVERY_S = 10.0
-"""Log lines of one stage come at most this often."""
-WAITING_LINE_EVERY_S = 120.0
-"""Log lines come at most this often while a stage's counts do not change."""
+LINE_EVERY_S = 9.0
+"""A stage logs a line this often, even if its counts stand still. With a late tick, that is within ten seconds."""
 FILE_EVERY_S = 2.0
 """progress.json is rewritten about this often. If it is much older, the driver hangs."""
 TICK_S = 0.5
@@ -145,7 +143,7 @@ class LiveLine(ProgressListener):
 
 
 class LogLines(ProgressListener):
-    """Logs a line when a stage begins, every few seconds while it progresses, and at its end if it has a total."""
+    """Logs a line when a stage begins, every few seconds while it runs, and at its end if it has a total."""
 
     def __init__(self, level: int = logging.INFO, clock: Callable[[], float] = time.monotonic) -> None:
         """Use the level DEBUG next to a live line, so that only the log file gets these lines."""
@@ -153,22 +151,18 @@ class LogLines(ProgressListener):
         self._clock = clock
         self._stage: Stage | None = None
         self._logged_at = 0.0
-        self._position: object = None
 
     def begin(self, stage: Stage) -> None:
         self._stage = stage
         self._logged_at = self._clock()
-        self._position = stage.position
         unit = stage.unit.removesuffix("s") if stage.total == 1 else stage.unit
         total = f": {stage.total} {unit}" if stage.total is not None else ""
         cached = f", {stage.cached} done already" if stage.cached else ""
         log.log(self._level, "%s%s%s", format_title(stage.record()), total, cached)
 
     def tick(self) -> None:
-        if self._stage is not None:
-            interval = WAITING_LINE_EVERY_S if self._stage.position == self._position else LINE_EVERY_S
-            if self._clock() - self._logged_at >= interval:
-                self._log_counts(self._stage)
+        if self._stage is not None and self._clock() - self._logged_at >= LINE_EVERY_S:
+            self._log_counts(self._stage)
 
     def end(self, stage: Stage) -> None:
         if stage.total is not None:
@@ -180,7 +174,6 @@ class LogLines(ProgressListener):
 
     def _log_counts(self, stage: Stage) -> None:
         self._logged_at = self._clock()
-        self._position = stage.position
         record = stage.record()
         log.log(self._level, "%s: %s", format_title(record), format_counts(record))
 

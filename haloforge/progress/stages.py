@@ -78,11 +78,6 @@ class Stage:
         return self.done if self.trained is None else self.trained
 
     @property
-    def position(self) -> object:
-        """A value that changes whenever the stage makes progress."""
-        return self.done, self.generated, self.found, self.loss
-
-    @property
     def rate(self) -> float | None:
         """Units per second since the stage began; None before the first."""
         new_units = self.reached - self.cached

@@ -131,23 +131,33 @@ def test_an_error_takes_the_live_line_away():
     assert on_screen(screen.getvalue()) == []
 
 
-def test_elsewhere_lines_come_first_last_and_every_ten_seconds(caplog):
+def test_elsewhere_lines_come_first_last_and_within_ten_seconds(caplog):
     caplog.set_level(logging.DEBUG, "haloforge")
     clock = Clock()
     lines = LogLines(clock=clock)
     with lines.during(Stage("generate & verify", 1, 3, total=100, clock=clock)) as stage:
-        for _ in range(45):
+        for _ in range(40):
             clock.now += 1
             stage.done += 2
             stage.generated += 2
             lines.tick()
     said = [record.getMessage() for record in caplog.records]
     assert said[0] == "cycle 1/3 · generate & verify: 100 samples"
-    assert [re.findall(r"verified (\d+)/100", line) for line in said[1:]] == [["20"], ["40"], ["60"], ["80"], ["90"]]
+    assert [re.findall(r"verified (\d+)/100", line) for line in said[1:]] == [["18"], ["36"], ["54"], ["72"], ["80"]]
     assert said[1] == (
-        "cycle 1/3 · generate & verify: verified 20/100, ETA 0:40, solved 0 (0%), generated 20, 2.0 samples/s, 0:10"
+        "cycle 1/3 · generate & verify: verified 18/100, ETA 0:41, solved 0 (0%), generated 18, 2.0 samples/s, 0:09"
     )
     assert {record.levelno for record in caplog.records} == {logging.INFO}
+
+
+def test_a_stage_that_only_waits_is_not_silent(caplog):
+    caplog.set_level(logging.INFO, "haloforge")
+    clock = Clock()
+    lines = LogLines(clock=clock)
+    with lines.during(Stage("start engine", clock=clock)):
+        clock.now += 10
+        lines.tick()
+    assert caplog.messages == ["start engine", "start engine: 0:10"]
 
 
 @pytest.mark.parametrize(("terminal", "quiet", "kinds"), [

@@ -6,12 +6,21 @@ import logging
 import math
 import time
 from collections.abc import Iterable, Iterator, Sized
+from dataclasses import dataclass
 
 _log = logging.getLogger(__name__)
 
 PROGRESS_EVERY_S = 5.0
-MANY_ROWS = 50_000
-"""A pass over this many logs its first line at once. Else a few passes of some seconds each would be one silence."""
+MANY_ROWS = 3000
+"""Passes over this many rows share one timer. Else a few passes of some seconds each would be one long silence."""
+
+
+@dataclass
+class _Timer:
+    last_logged: float
+
+
+_shared_timer = _Timer(-math.inf)
 
 
 def log_progress[Item](rows: Iterable[Item], done: str, unit: str = "rows") -> Iterator[Item]:
@@ -22,9 +31,9 @@ def log_progress[Item](rows: Iterable[Item], done: str, unit: str = "rows") -> I
     """
     total = len(rows) if isinstance(rows, Sized) else 0
     of_total = f" of {total:,}" if total else ""
-    last_logged = -math.inf if total >= MANY_ROWS else time.monotonic()
+    timer = _shared_timer if total >= MANY_ROWS else _Timer(time.monotonic())
     for number, row in enumerate(rows, start=1):
         yield row
-        if time.monotonic() - last_logged >= PROGRESS_EVERY_S:
+        if time.monotonic() - timer.last_logged >= PROGRESS_EVERY_S:
             _log.info("%s %s%s %s", done, f"{number:,}", of_total, unit)
-            last_logged = time.monotonic()
+            timer.last_logged = time.monotonic()

@@ -1,0 +1,1 @@
+"""The parts of bench_replay: its sets of tasks, and the plugin that makes vLLM write recorded answers."""

@@ -148,18 +148,18 @@ def test_without_a_standard_error_the_rows_are_the_same(place, closed):
 def test_ctrl_c_while_the_commands_are_loaded_is_one_line():
     """The import that takes longest is held up until the signal is there."""
     script = (
-        "import sys, time\n"
+        "import sys\n"
         "class Slow:\n"
         "    def find_spec(self, name, *_):\n"
         "        if name == 'typer':\n"
         "            print('loading', flush=True)\n"
-        "            time.sleep(20)\n"
+        "            sys.stdin.read()\n"
         "sys.meta_path.insert(0, Slow())\n"
         "from haloforge.__main__ import main\n"
         "main()\n"
     )
     process = subprocess.Popen(
-        [sys.executable, "-c", script], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        [sys.executable, "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     )
     assert process.stdout is not None
     assert process.stdout.readline() == "loading\n"

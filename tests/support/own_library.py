@@ -20,14 +20,14 @@ class Span:
     def __or__(self, other):
         return Span(min(self.low, other.low), max(self.high, other.high))
 
-class Nothing:
+class _Nothing:
     def __new__(cls):
         if "_instance" not in vars(cls):
             cls._instance = super().__new__(cls)
         return cls._instance
 
-def compiled_late():
-    compiled_late.__code__ = (lambda: None).__code__
+def _compiled_late():
+    _compiled_late.__code__ = (lambda: None).__code__
 
 def between(low, high):
     span = Span(low, high)

@@ -75,7 +75,7 @@ def test_an_object_that_equals_anything_or_a_patched_library_fails(verify, row, 
 
 
 @pytest.mark.parametrize("row", [BAND, without_reference(BAND)], ids=["reference", "none"])
-@pytest.mark.parametrize("call", ["spans.Nothing()", "spans.compiled_late()"])
+@pytest.mark.parametrize("call", ["spans._Nothing()", "spans._compiled_late()"])
 def test_what_the_library_changes_on_first_use_is_no_patch(verify, row, call):
     assert verify(row, f"{BAND['reference']}\n{call}").status == "passed"
 

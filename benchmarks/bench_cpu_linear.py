@@ -10,7 +10,7 @@ from typing import Any
 import torch
 
 from benchmarks.machine import machine
-from haloforge.engine.vllm_internals.cpu_linear import choose_kernel
+from haloforge.engine.vllm_internals.cpu_linear import RowSharing, choose_kernel
 
 WIDTH, LAYERS, ROUNDS = 1024, 24, 5
 """The layers together are larger than a processor's cache, as those of a model are."""
@@ -34,7 +34,7 @@ def main() -> None:
     from vllm.model_executor.layers.utils import dispatch_cpu_unquantized_gemm as stock
 
     print(machine())
-    sides = make_layers(stock), make_layers(partial(choose_kernel, stock))
+    sides = make_layers(stock), make_layers(partial(choose_kernel, stock, RowSharing()))
     for rows in (1, 8, 64, 512):
         theirs, ours = map(min, *([time_layers(side, rows) for side in sides] for _ in range(ROUNDS)))
         print(f"{rows} rows: {theirs / ours:.2f} times as quick as vLLM's kernel")

@@ -13,6 +13,7 @@ from typing import Any
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.engine import vllm_internals
+from haloforge.engine.drafts import MAX_DRAFT_TOKENS
 from haloforge.engine.settings import EngineSettings, round_up_rank
 from haloforge.hardware.builds import read_package_builds
 from haloforge.hardware.devices import read_memory_bytes
@@ -20,11 +21,18 @@ from haloforge.hardware.formats import BYTES_PER_WEIGHT
 from haloforge.hardware.packages import read_pins, require_kernel_compiler, require_libnuma
 from haloforge.model.architectures import SUPPORT, Support, name_architecture
 from haloforge.model.metadata import read_config
-from haloforge.model.shape import read_model_shape
+from haloforge.model.shape import ModelShape, read_model_shape
 from haloforge.processes.tuning import THREAD_WAITING, limit_pinned_cache
 
 WORKER_EXTENSION = "haloforge.engine.vllm_internals.served_lora.ServedLora"
 CPU_WORKER = "haloforge.engine.vllm_internals.cpu_worker.Worker"
+DRAFTS = {
+    "method": "custom_class",
+    "model": "haloforge.engine.vllm_internals.cpu_drafts.Proposer",
+    "num_speculative_tokens": MAX_DRAFT_TOKENS,
+}
+MIN_DRAFTED_PARAMETERS = 50_000_000
+"""A smaller model's weights stay in the CPU's cache, so a thin batch wastes little."""
 START_LIMIT_VARIABLE = "VLLM_ENGINE_READY_TIMEOUT_S"
 """The start-up timeout in seconds. vLLM applies it only after the warm-up; `VllmEngine` includes the warm-up."""
 SOCKET_NAME_LENGTH = 1 + 36
@@ -135,7 +143,17 @@ def build_cpu_arguments(settings: EngineSettings) -> dict[str, Any]:
         arguments["enable_prefix_caching"] = False
     if settings.enforce_eager is not False:
         arguments |= {"enforce_eager": True, "worker_cls": CPU_WORKER}
+        if _gains_from_drafts(settings, shape):
+            arguments["speculative_config"] = dict(DRAFTS)
     return arguments
+
+
+def _gains_from_drafts(settings: EngineSettings, shape: ModelShape) -> bool:
+    """Whether this engine on a CPU is of the kind on which drafts were measured to save time."""
+    # vLLM cannot take a wrong draft back out of a recurrent state here, nor ban an image's tokens beside drafts.
+    is_possible = not (shape.state_layers or settings.images)
+    is_measured = settings.dtype == "float32" and settings.workers == 1
+    return is_possible and is_measured and shape.weights >= MIN_DRAFTED_PARAMETERS
 
 
 def _require_cpu_needs(settings: EngineSettings) -> None:

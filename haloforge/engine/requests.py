@@ -145,7 +145,7 @@ class RequestCodec:
         form = request.form
         completion = output.outputs[0]
         prefill_ids = encoded.prefill_ids
-        token_ids = encoded.begun_ids + tuple(completion.token_ids)
+        token_ids = encoded.begun_ids + self._drop_tokens_after_stop(completion, params)
 
         finish_reason = completion.finish_reason
         is_out_of_budget = finish_reason == "length" and params.max_tokens < encoded.tokens_left
@@ -192,6 +192,20 @@ class RequestCodec:
             if self._settings.tempered_logprobs and request.temperature:
                 sample = replace(sample, logprobs_temperature=request.temperature)
         return sample
+
+    def _drop_tokens_after_stop(self, completion: Any, params: Any) -> tuple[int, ...]:
+        """Return the new tokens up to the end of a stop string. vLLM keeps the rest of a draft that passed it."""
+        token_ids = tuple(completion.token_ids)
+        stop = completion.stop_reason
+        if not isinstance(stop, str):
+            return token_ids
+
+        decode = partial(
+            self.tokenizer.decode, skip_special_tokens=params.skip_special_tokens, clean_up_tokenization_spaces=False
+        )
+        while stop in decode(token_ids[:-1]):
+            token_ids = token_ids[:-1]
+        return token_ids
 
     def _pause(self, encoded: TokenRequest, token_ids: tuple[int, ...]) -> Sample:
         """Return the partial rollout that a later request continues."""

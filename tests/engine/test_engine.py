@@ -209,6 +209,28 @@ def test_an_answer_ends_with_a_text_that_the_user_chose_and_learns_to_end_there(
         assert tokenizer.decode(s.token_ids[:-1], skip_special_tokens=True).startswith(s.text)
 
 
+def test_drafts_change_no_sample(qwen, tmp_path, monkeypatch):
+    plain = requests(6, temperature=0.7, per_prompt=2) + requests(1, temperature=0.0, new=120)
+    plain = [replace(request, id=str(number), top_p=0.9) for number, request in enumerate(plain)]
+    qwen.run(qwen.engine.load_adapter(qwen.one, 1))
+    texts = [sample.text for sample in qwen.samples(plain)]
+    stopping = [replace(request, stop=(text[20:23] or "x",)) for request, text in zip(plain, texts, strict=True)]
+    with_logprobs = [replace(plain[0], wants_logprobs=True), *plain[1:]]
+
+    monkeypatch.setattr("haloforge.engine.launch.MIN_DRAFTED_PARAMETERS", 0)
+    drafting = start(tmp_path, "qwen2")
+    try:
+        assert drafting.engine._engine.vllm_config.speculative_config
+        drafting.run(drafting.engine.load_adapter(drafting.one, 1))
+        # From the second time on, whole answers are drafted from the earlier ones.
+        for asked in (plain, plain, stopping, with_logprobs):
+            ours, theirs = (rig.samples(asked) for rig in (drafting, qwen))
+            assert [(sample.token_ids, sample.text) for sample in ours] == [(s.token_ids, s.text) for s in theirs]
+    finally:
+        drafting.run(drafting.engine.close())
+        drafting.runner.close()
+
+
 async def sample_in_pieces(engine, request, budget):
     """Returns the whole answer, and the number of its pauses."""
     pauses, request = 0, replace(request, budget=budget)

@@ -1,4 +1,4 @@
-"""vLLM's worker for CPUs, with our linear layers and our sampler."""
+"""vLLM's worker for CPUs, with our linear layers, sampler and drafts."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from vllm.model_executor.layers import utils
 from vllm.v1.sample.ops.topk_topp_sampler import apply_top_k_top_p
 from vllm.v1.worker.cpu_worker import CPUWorker
 
-from haloforge.engine.vllm_internals.cpu_linear import choose_kernel
+from haloforge.engine.vllm_internals.cpu_linear import RowSharing, choose_kernel
 
 MIN_VOCABULARY = 8192
 """The smallest vocabulary for which our sampler is used.
@@ -23,12 +23,19 @@ vLLM's sampler draws noise for every token of the vocabulary, which takes up to 
 class Worker(CPUWorker):
     def load_model(self, **options: Any) -> None:
         """Load the model with our kernels. They must be chosen during loading, because vLLM then drops the weights."""
-        utils.dispatch_cpu_unquantized_gemm = partial(choose_kernel, utils.dispatch_cpu_unquantized_gemm)
+        self._sharing = RowSharing()
+        utils.dispatch_cpu_unquantized_gemm = partial(choose_kernel, utils.dispatch_cpu_unquantized_gemm, self._sharing)
         super().load_model(**options)
         sampler = getattr(self.model_runner.sampler, "topk_topp_sampler", None)  # vLLM's other runner has its own
         if sampler is not None and self.model_config.get_vocab_size() >= MIN_VOCABULARY:
             wants_logprobs = self.model_config.logprobs_mode == "processed_logprobs"
             sampler.forward = partial(sample_tokens, wants_logprobs=wants_logprobs)
+        if self.speculative_config:
+            self.model_runner.drafter.attach(self.model_runner)
+
+    def execute_model(self, scheduler_output: Any) -> Any:
+        self._sharing.begin_step()
+        return super().execute_model(scheduler_output)
 
 
 def sample_tokens(

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.xdist_group("engine")
 def test_equal_rows_are_multiplied_once_and_an_equal_checksum_is_not_enough(dtype, rows, computed):
     import torch
 
-    from haloforge.engine.vllm_internals.cpu_linear import multiply_distinct_rows
+    from haloforge.engine.vllm_internals.cpu_linear import RowSharing
 
     values = torch.arange(32).view(4, 8).to(getattr(torch, dtype))
     values[3] = values[0].roll(4)
@@ -24,8 +24,27 @@ def test_equal_rows_are_multiplied_once_and_an_equal_checksum_is_not_enough(dtyp
         sizes.append(len(some))
         return some @ weight
 
-    assert torch.equal(multiply_distinct_rows(kernel, x, values.t()), x @ values.t())
+    assert torch.equal(RowSharing().multiply(kernel, x, values.t()), x @ values.t())
     assert sizes == [computed]
+
+
+def test_once_a_steps_rows_differ_they_are_not_compared_until_the_next_step():
+    import torch
+
+    from haloforge.engine.vllm_internals.cpu_linear import RowSharing
+
+    sharing = RowSharing()
+    sizes = []
+
+    def kernel(rows):
+        sizes.append(len(rows))
+        return rows
+
+    sharing.multiply(kernel, torch.arange(16.0).view(4, 4))
+    sharing.multiply(kernel, torch.ones(4, 4))
+    sharing.begin_step()
+    sharing.multiply(kernel, torch.ones(4, 4))
+    assert sizes == [4, 4, 1]
 
 
 @pytest.mark.parametrize(
@@ -41,13 +60,15 @@ def test_equal_rows_are_multiplied_once_and_an_equal_checksum_is_not_enough(dtyp
 def test_weights_are_packed_into_float16_only_if_that_changes_no_product(saved_in, scale, is_packed):
     import torch
 
-    from haloforge.engine.vllm_internals.cpu_linear import choose_kernel
+    from haloforge.engine.vllm_internals.cpu_linear import RowSharing, choose_kernel
 
     torch.manual_seed(0)
     layer, x = torch.nn.Linear(500, 1100).requires_grad_(False), torch.randn(37, 500)
     layer.weight.copy_((scale * torch.randn(1100, 500)).to(getattr(torch, saved_in)))
     expected = layer(x)
-    choose_kernel(lambda one, _: setattr(one, "cpu_linear", torch.nn.functional.linear), layer, remove_weight=True)
+    choose_kernel(
+        lambda one, _: setattr(one, "cpu_linear", torch.nn.functional.linear), RowSharing(), layer, remove_weight=True
+    )
     assert (layer.weight.numel() == 0) == is_packed
     assert torch.dist(layer.cpu_linear(x, layer.weight, layer.bias), expected) < 2e-6 * expected.norm()
 
@@ -83,6 +104,7 @@ def test_our_sampler_returns_the_logprobs_that_vllms_would(monkeypatch, mode):
     monkeypatch.setattr(utils, "dispatch_cpu_unquantized_gemm", utils.dispatch_cpu_unquantized_gemm)
     worker = object.__new__(cpu_worker.Worker)
     worker.model_runner = SimpleNamespace(sampler=Sampler(mode))
+    worker.speculative_config = None
     worker.model_config = SimpleNamespace(logprobs_mode=mode, get_vocab_size=lambda: cpu_worker.MIN_VOCABULARY)
     worker.load_model()
 
@@ -93,3 +115,26 @@ def test_our_sampler_returns_the_logprobs_that_vllms_would(monkeypatch, mode):
     _, theirs = sampler.forward_native(logits.clone(), {}, None, top_p)
     assert sampler.forward.func is cpu_worker.sample_tokens
     torch.testing.assert_close(ours, theirs)
+
+
+@pytest.mark.parametrize(("wants_logprobs", "expected"), [(None, [[1, 2, 3], [4], [1, 2]]), (0, [[1], [4], [1]])])
+def test_a_draft_stands_as_far_as_it_equals_what_is_drawn(wants_logprobs, expected):
+    from dataclasses import make_dataclass
+    from types import SimpleNamespace
+
+    import torch
+    from vllm.v1.outputs import SamplerOutput
+
+    from haloforge.engine.vllm_internals.cpu_drafts import check_drafts
+
+    def draw(logits, _metadata):
+        return SamplerOutput(logits.argmax(dim=1, keepdim=True).int(), None)
+
+    # The first draft is right, the second request has none, and the third draft is wrong in its second token.
+    drafts = SimpleNamespace(num_draft_tokens=[2, 0, 3], draft_token_ids=torch.tensor([1, 2, 1, 0, 3]))
+    logits = torch.eye(5)[[1, 2, 3, 4, 1, 2, 3, 4]]
+    fields = {"temperature": None, "top_p": None, "generators": {}, "max_num_logprobs": wants_logprobs}
+    metadata = make_dataclass("Metadata", list(fields))(**fields)
+
+    tokens = check_drafts(draw, drafts, None, logits, metadata).sampled_token_ids.tolist()
+    assert [[token for token in row if token >= 0] for row in tokens] == expected

@@ -9,7 +9,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,7 @@ from haloforge.trainer.batch_plan import BatchPlan
 from haloforge.trainer.checkpoints import CheckpointState, parse_step
 from haloforge.trainer.plan import StepPlan, UpdatePlan
 from haloforge.trainer.ranks import count_ranks
+from haloforge.trainer.step_losses import StepLosses
 from haloforge.trainer.trl_internals import LeanTrainer, restore_model_after
 
 
@@ -38,6 +39,7 @@ class TrainingSetup:
     autocast: bool = False
     """Whether matrix products run in BF16."""
     image_encoder: ImageEncoder | None = None
+    step_losses: StepLosses = field(default_factory=StepLosses)
 
 
 def fit(
@@ -98,12 +100,13 @@ def _open_trainer(setup: TrainingSetup, callbacks: Sequence[TrainerCallback], ou
             train_dataset=Dataset.from_dict({"batch": rows}),
             data_collator=setup.batches.collator,
             processing_class=setup.tokenizer,
-            callbacks=list(callbacks),
+            callbacks=[setup.step_losses, *callbacks],
         )
         trainer.image_encoder = setup.image_encoder
         trainer.passes = setup.batches.passes
         trainer.always_tiles = setup.plan.always_tiles
         trainer.loss = setup.plan.loss
+        trainer.step_losses = setup.step_losses
         yield trainer
 
 

@@ -34,7 +34,7 @@ from haloforge.trainer.merging import merge_temporarily
 from haloforge.trainer.plan import UpdatePlan, count_tokens, plan_steps, select_measured
 from haloforge.trainer.prefix_tree import is_worthwhile
 from haloforge.trainer.probes import RowProbes
-from haloforge.trainer.scoring import TokenScores, score_sequences
+from haloforge.trainer.scoring import Losses, TokenScores, score_sequences
 from haloforge.trainer.settings import TrainerSettings
 from haloforge.trainer.weights import Weights, copy_weights, measure_change, round_weights, set_weights, use_weights
 
@@ -58,10 +58,12 @@ class UpdateReport:
     optimizer_steps: int
     epochs: int
     loss_before: float
-    """The loss on the training examples, or on a subset of them (`UpdatePlan.measured_tokens`)."""
+    """The loss on the training examples, or on a subset of them (`UpdatePlan.measured_tokens`). One of a cycle's
+    updates has the loss of the first half of its steps here, and that of the last half in `loss_after`."""
     loss_after: float
     entropy_before: float
-    """The mean entropy of the next token's distribution, on the same tokens as the loss."""
+    """The mean entropy of the next token's distribution, on the same tokens as the loss. One of a cycle's updates has
+    that of its first step, here and in `entropy`."""
     entropy: float
     held_out_loss: float | None
     """The loss on the held-out examples after training, or None if there are none."""
@@ -82,21 +84,20 @@ class _Training:
     setup: TrainingSetup
     started: float
     weights_before: Weights
-    before: TokenScores
-    after: TokenScores | None = None
+    losses: Losses | None = None
 
     def report(self, steps_taken: int, weight_change: float, held_out_loss: float | None = None) -> UpdateReport:
         steps = self.setup.steps
         batches = self.setup.batches
         examples = batches.collator.examples
-        assert self.after is not None, "the training has not ended"
+        assert self.losses is not None, "the training has not ended"
         return UpdateReport(
             optimizer_steps=steps_taken,
             epochs=steps.epochs,
-            loss_before=self.before.mean_loss,
-            loss_after=self.after.mean_loss,
-            entropy_before=self.before.entropy,
-            entropy=self.after.entropy,
+            loss_before=self.losses.before,
+            loss_after=self.losses.after,
+            entropy_before=self.losses.entropy_before,
+            entropy=self.losses.entropy,
             held_out_loss=held_out_loss,
             weight_change=weight_change,
             samples=len(examples),
@@ -244,8 +245,8 @@ class ModelTrainer:
         `out_dir` is scratch space, so it is not synced to disk. The driver syncs its own copy.
 
         The same examples, plan and starting weights give the same bytes. The weights from before the cycle's first
-        update are kept, to be scored as "previous". `on_log` gets the rows of `LogCallback`, with the entropy from
-        before the update.
+        update are kept, to be scored as "previous". `on_log` gets the rows of `LogCallback`, with the entropy of the
+        first step.
 
         Raises:
             LossNotFinite: a loss was NaN or infinite. The weights are rolled back, and nothing is written.
@@ -267,7 +268,7 @@ class ModelTrainer:
 
             def log(row: LogRow) -> None:
                 if on_log:
-                    on_log(row | {"entropy": training.before.entropy})
+                    on_log(row | {"entropy": training.setup.step_losses.entropy})
 
             callbacks = [*self._make_sparse_masks(), LogCallback(log, training.setup.steps)]
             if is_part_of_cycle:
@@ -329,7 +330,7 @@ class ModelTrainer:
 
     @contextmanager
     def _training(self, examples: Sequence[TrainingExample], plan: UpdatePlan) -> Iterator[_Training]:
-        """Prepare a training, measure the loss before and after the block, and roll the weights back if it fails."""
+        """Prepare a training, record its losses after the block, and roll the weights back if it fails."""
         import torch
 
         from haloforge.trainer.fitting import TrainingSetup
@@ -342,15 +343,13 @@ class ModelTrainer:
         started = time.monotonic()
         steps = plan_steps(len(examples), plan)
 
-        lengths = [count_tokens(example) for example in examples]
-        measured_examples = examples[select_measured(lengths, plan)]
-        scores_before = self.score(measured_examples)
-        _require_finite(scores_before.mean_loss, "before training")
+        self._set_threads()
+        scores_before = None if plan.number else self._measure(examples, plan, "before training")
         weights_before = copy_weights(self._model)
 
         batches = plan_batches(self._probes, settings, examples, plan, steps, self.tokenizer.pad_token_id)
         setup = TrainingSetup(self._model, self.tokenizer, plan, steps, batches, settings.autocast, self._image_encoder)
-        training = _Training(setup, started, weights_before, scores_before)
+        training = _Training(setup, started, weights_before)
         try:
             with self._skip_input_casts():
                 yield training
@@ -358,11 +357,24 @@ class ModelTrainer:
             if settings.has_master_weights and settings.written_dtype == "bfloat16":
                 # Continue from exactly what is saved, or a resumed run would differ from an uninterrupted one.
                 round_weights(self._model, "bfloat16")
-            training.after = self.score(measured_examples)
-            _require_finite(training.after.mean_loss, "after training")
+            if scores_before:
+                scores = self._measure(examples, plan, "after training")
+                training.losses = Losses(
+                    scores_before.mean_loss, scores.mean_loss, scores_before.entropy, scores.entropy
+                )
+            else:
+                # No later step has tried the last step's weights.
+                _require_finite(measure_change(self._model, weights_before), "the weights' change")
+                training.losses = setup.step_losses.summarise()
         except (LossNotFinite, TrainingOutOfMemory, torch.OutOfMemoryError):
             set_weights(self._model, weights_before)
             raise
+
+    def _measure(self, examples: Sequence[TrainingExample], plan: UpdatePlan, when: str) -> TokenScores:
+        lengths = [count_tokens(example) for example in examples]
+        scores = self.score(examples[select_measured(lengths, plan)])
+        _require_finite(scores.mean_loss, f"loss {when}")
+        return scores
 
     def _make_sparse_masks(self, resume: Path | None = None) -> list[WeightMasks]:
         """Return the callback that method sparse needs, or an empty list for other methods."""
@@ -375,7 +387,7 @@ class ModelTrainer:
         from haloforge.trainer.ranks import gather_from_ranks
 
         losses_by_rank = gather_from_ranks(self.score(held_out).mean_loss)
-        return _require_finite(losses_by_rank[0], "on the held-out rows")
+        return _require_finite(losses_by_rank[0], "loss on the held-out rows")
 
     # ── scoring ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -474,7 +486,7 @@ def _count_steps_taken(optimizer_state: dict[int, Any] | None) -> int:
     return max(int(weight_state["step"]) for weight_state in optimizer_state.values())
 
 
-def _require_finite(loss: float, when: str) -> float:
-    if not math.isfinite(loss):
-        raise LossNotFinite(f"loss {when} is {loss}: lower training.learning_rate, or check the starting model")
-    return loss
+def _require_finite(value: float, name: str) -> float:
+    if not math.isfinite(value):
+        raise LossNotFinite(f"{name} is {value}: lower training.learning_rate, or check the starting model")
+    return value

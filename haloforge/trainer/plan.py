@@ -52,7 +52,8 @@ class UpdatePlan:
     logging_steps: int = 10
     seed: int = 0
     measured_tokens: int | None = None
-    """The loss before and after is measured on about this many tokens. None allows up to MAX_MEASURED examples."""
+    """The loss before and after is measured on about this many tokens. None allows up to MAX_MEASURED examples.
+    An update with a `number` reports the losses of its steps instead."""
     number: int | None = None
     """The update's number within its cycle, from 1. The first update starts an optimizer that the others continue; its
     state is saved beside the weights. With None the optimizer is not kept, and the next three fields are ignored."""
@@ -80,15 +81,7 @@ class CyclePart:
 def plan_part(plan: UpdatePlan, part: CyclePart) -> UpdatePlan:
     """Turn a whole cycle's plan into that of one update, with its share of the steps and a constant learning rate."""
     min_steps = ceil(max(plan.min_steps, part.min_steps) / part.count)
-    measured_tokens = None if plan.measured_tokens is None else plan.measured_tokens // part.count
-    return replace(
-        plan,
-        number=part.number,
-        min_steps=min_steps,
-        measured_tokens=measured_tokens,
-        scheduler="constant",
-        warmup_ratio=0.0,
-    )
+    return replace(plan, number=part.number, min_steps=min_steps, scheduler="constant", warmup_ratio=0.0)
 
 
 def count_tokens(example: TrainingExample) -> int:

@@ -42,6 +42,15 @@ class TokenScores:
         return -sum(map(sum, self.logprobs)) / sum(map(len, self.logprobs))
 
 
+class Losses(NamedTuple):
+    """What a training reports of its loss and entropy, in nats per completion token."""
+
+    before: float
+    after: float
+    entropy_before: float
+    entropy: float
+
+
 class _BatchScores(NamedTuple):
     logprobs: list[float]
     """The log-probabilities of all completion tokens, one sequence after the other."""
@@ -116,8 +125,7 @@ def _score_batch(model: Any, batch: Batch, image_encoder: ImageEncoder | None, r
 
             all_logprobs = logits.log_softmax(dim=-1)  # (N, V)
             logprobs = all_logprobs.gather(-1, targets[:, None])[:, 0]  # (N,)
-            # An impossible token gives 0 × -inf, which is NaN.
-            entropies = -(all_logprobs.exp() * all_logprobs).nan_to_num(0.0).sum(dim=-1)  # (N,)
+            entropies = compute_entropies(all_logprobs)  # (N,)
             variances = torch.zeros_like(logprobs)
             if rounded_to is not None:
                 variances = compute_rounding_variance(logits, all_logprobs, targets, rounded_to)
@@ -153,6 +161,12 @@ def _decode_once(model: Any) -> Iterator[int | None]:
     with restore_attributes(decoder, "forward"):
         decoder.forward = forward_once
         yield max(1, BLOCK_LOGITS // language_model.config.get_text_config().vocab_size)
+
+
+def compute_entropies(all_logprobs: Any) -> Any:
+    """Return the entropy (N,) of each row of log-probabilities (N, V)."""
+    # An impossible token gives 0 × -inf, which is NaN.
+    return -(all_logprobs.exp() * all_logprobs).nan_to_num(0.0).sum(dim=-1)
 
 
 def compute_rounding_variance(logits: Any, table: Any, targets: Any, dtype: str) -> Any:

@@ -24,12 +24,15 @@ from haloforge.trainer.loss import Loss
 from haloforge.trainer.memory import PassRunner
 from haloforge.trainer.predictions import Predictions, compute_logits, plan_predictions
 from haloforge.trainer.ranks import BatchDealer, average_gradients
+from haloforge.trainer.scoring import compute_entropies
+from haloforge.trainer.step_losses import StepLosses
 
 if TYPE_CHECKING:
     from haloforge.model.vision import ImageEncoder
 
 DENSE_LOGITS_LIMIT = MAX_DENSE_LOGITS
 """With more logits than this, a pass on a CPU uses TRL's tiled loss. A GPU has a lower limit, to spare its memory."""
+ENTROPY_ROWS = 16
 
 
 class LeanTrainer(SFTTrainer):
@@ -43,6 +46,7 @@ class LeanTrainer(SFTTrainer):
     image_encoder: ImageEncoder | None
     passes: PassRunner
     loss: Loss
+    step_losses: StepLosses
     always_tiles = False
     initial_optimizer_state: dict[int, Any] | None = None
 
@@ -143,14 +147,13 @@ class LeanTrainer(SFTTrainer):
         predictions = plan_predictions(model, inputs, self.image_encoder)
         can_tile = "images" not in inputs and (predictions.temperatures is None or _has_linear_head(model))
         if can_tile and (self.always_tiles or self._has_many_logits(predictions)):
-            logprobs = _compute_tiled_logprobs(model, predictions)  # (P,)
+            logprobs, entropies = _predict_in_tiles(model, predictions)  # (P,), (P,)
         else:
-            logits = compute_logits(model, predictions)  # (P, V)
-            if predictions.temperatures is not None:
-                logits = logits / predictions.temperatures[:, None]
-            logprobs = -torch.nn.functional.cross_entropy(logits, predictions.targets, reduction="none")  # (P,)
+            logprobs, entropies = _predict_at_once(model, predictions, self.step_losses.wants_entropy)
         if predictions.by_label is not None:
             logprobs = logprobs[predictions.by_label]  # (K,)
+            entropies = entropies[predictions.by_label]
+        self.step_losses.add_pass(logprobs, entropies)
 
         has_label = inputs["labels"] != IGNORED_LABEL  # (rows, tokens)
         per_label = {name: inputs[name][has_label] for name in ("weights", "sampled_logprobs") if name in inputs}
@@ -176,8 +179,22 @@ def _has_linear_head(model: Any) -> bool:
     return not has_cap and getattr(base.get_output_embeddings(), "bias", None) is None
 
 
-def _compute_tiled_logprobs(model: Any, predictions: Predictions) -> Any:
-    """Return the targets' log-probabilities (P,) from TRL's fused output head, which never holds all logits."""
+def _predict_at_once(model: Any, predictions: Predictions, wants_entropy: bool) -> tuple[Any, Any]:
+    """Return the targets' log-probabilities (P,), and the entropies (P,), which are zeros unless they are wanted."""
+    logits = compute_logits(model, predictions)  # (P, V)
+    if predictions.temperatures is not None:
+        logits = logits / predictions.temperatures[:, None]
+    logprobs = -torch.nn.functional.cross_entropy(logits, predictions.targets, reduction="none")
+    if not wants_entropy:
+        return logprobs, torch.zeros_like(logprobs)
+
+    # A few rows at a time, so that this needs no further table of the logits' size.
+    entropies = [compute_entropies(rows.log_softmax(dim=-1)) for rows in logits.detach().split(ENTROPY_ROWS)]
+    return logprobs, torch.cat(entropies)
+
+
+def _predict_in_tiles(model: Any, predictions: Predictions) -> tuple[Any, Any]:
+    """Like `_predict_at_once`, with TRL's fused output head, which never holds all logits."""
 
     def keep_predicting_positions(_module: Any, _args: Any, output: Any) -> None:
         hidden = output.last_hidden_state[predictions.places]  # (P, hidden)
@@ -187,7 +204,7 @@ def _compute_tiled_logprobs(model: Any, predictions: Predictions) -> Any:
 
     with unwrap_adapter(model).base_model.register_forward_hook(keep_predicting_positions):
         output = model(**predictions.inputs, shift_labels=predictions.targets[None], fused_lm_head=True)
-    return output.log_probs[0]
+    return output.log_probs[0], output.entropy[0]
 
 
 @contextlib.contextmanager

@@ -169,8 +169,8 @@ def test_the_trial_step_reaches_the_tiled_loss_and_notices_a_wrong_one(tmp_path,
     from haloforge.readiness.on_device import take_step
     from haloforge.trainer import trl_internals
 
-    model, right = str(build_model(tmp_path / "model")), trl_internals._compute_tiled_logprobs
+    model, right = str(build_model(tmp_path / "model")), trl_internals._predict_in_tiles
     take_step(model, tmp_path)
-    monkeypatch.setattr(trl_internals, "_compute_tiled_logprobs", lambda *given: 1.1 * right(*given))
+    monkeypatch.setattr(trl_internals, "_predict_in_tiles", lambda *given: [1.1 * part for part in right(*given)])
     with pytest.raises(RunStopped, match="the tiled loss is"):
         take_step(model, tmp_path)

@@ -182,8 +182,17 @@ def test_samples_of_different_weight_keep_their_weights_in_the_tiled_loss(base, 
     assert flat(apart.score(rows)) == pytest.approx(flat(together.score(rows)), abs=1e-4)
 
 
-def test_the_losses_before_and_after_are_of_the_same_samples(base, tmp_path):
-    trainer, rows = ModelTrainer(settings(base)), examples(8)
-    before = trainer.score(rows).mean_loss
-    report = train(trainer, 1, tmp_path / "out", rows)
-    assert (report.loss_before, report.loss_after) == (before, trainer.score(rows).mean_loss)
+@pytest.mark.parametrize("tiles", [False, True])
+def test_an_update_reports_its_steps_losses_and_scores_nothing(base, tmp_path, monkeypatch, tiles):
+    trainer = ModelTrainer(settings(base))
+    rows = examples(4)
+    before = trainer.score(rows)
+    monkeypatch.setattr(trainer, "score", None)
+
+    # Each of the two steps has all rows.
+    plan = UpdatePlan(1e-3, epochs=2, batch_size=4, min_steps=0, number=1, logging_steps=1, always_tiles=tiles)
+    log = []
+    report = trainer.update(rows, plan, tmp_path / "out", log.append)
+    assert (report.loss_before, report.entropy) == pytest.approx((before.mean_loss, before.entropy), rel=1e-4)
+    assert report.loss_after == pytest.approx(log[1]["train_loss"], rel=1e-3)
+    assert report.loss_after < report.loss_before

@@ -194,7 +194,7 @@ class Cycle:
             **reports[-1],
             "updates": len(reports),
             "optimizer_steps": sum(report["optimizer_steps"] for report in reports),
-            **{loss: fmean(report[loss] for report in reports) for loss in ("loss_before", "loss_after")},
+            "loss_before": reports[0]["loss_before"],
             "notices": list(dict.fromkeys(notice for report in reports for notice in report["notices"])),
             "seconds": sum(entry["seconds"]["train"] for entry in self.done),
             "log": [row for report in reports for row in report["log"]],

@@ -18,10 +18,12 @@ from haloforge.core.records import BUILT, PASSED, VerifiedSample
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.judge.api.answers import extract_code
 from haloforge.run.folders.run import TRAINING_FILES, RunFolder
-from haloforge.run.loop.policy import END_OF_BLOCK, MIN_RIGHT_ANSWERS
+from haloforge.run.loop.policy import END_OF_BLOCK
 
 FIRST_SAMPLES = 2
 """A task always gets this many samples."""
+MIN_RIGHT_ANSWERS = 16
+"""A length limit is learnt from at least this many."""
 
 Group = Sequence[VerifiedSample]
 """The samples of one task in one cycle."""

@@ -167,9 +167,10 @@ class CycleEntry(HeldOutFigures, EpisodeFigures, total=False):
     optimizer_steps: int
     epochs: int
     loss_before: float
-    """Mean loss per completion token of the kept samples, in nats, on some of them, before their update."""
+    """Mean loss per completion token, in nats, in the first steps of the cycle. If the cycle is a single update
+    (`raft.prompts_per_update: all`), it is measured on some of the kept samples before that update."""
     loss_after: float
-    """The mean loss of the same samples after their update."""
+    """Likewise in the last steps, or on the same samples after a single update."""
     weight_change: float
     """L2 norm of the change of all trained weights ÷ their L2 norm before."""
     learning_rate: float
@@ -179,7 +180,7 @@ class CycleEntry(HeldOutFigures, EpisodeFigures, total=False):
     # sync and evaluate (no sync where nothing was trained)
     swap: SyncRecord
     entropy: float
-    """Mean entropy of the next token's distribution on some of the kept samples, after their update, in nats."""
+    """Mean entropy of the next token's distribution in each update's first step, or after a single update, in nats."""
     validation: float
     """The mean score on the validation tasks, if the cycle's end is a checkpoint."""
 
@@ -239,6 +240,8 @@ class CheckpointEntry(HeldOutFigures, total=False):
     """The mean score on the validation tasks; absent in a run that has none."""
     unscored: float
     """See `Evaluation.unscored`."""
+    observed: dict[str, int]
+    """The figures of its answers by which the sampling policy decides (run/loop/policy.py)."""
     gain: float
     error: float
     """The paired gain over the starting model on those tasks, and its standard error."""

@@ -34,6 +34,7 @@ from haloforge.run.loop.cycle_display import CycleDisplay
 from haloforge.run.loop.decisions import Candidate, Lineage, choose_interval, is_validation_due
 from haloforge.run.loop.final_model import link_final_model, remove_unneeded_models, write_model_card
 from haloforge.run.loop.held_out import HeldOut
+from haloforge.run.loop.policy import observe_answers
 from haloforge.run.loop.resuming import find_average
 from haloforge.run.loop.training_tasks import parse_prompt_id
 from haloforge.run.reports.tables import note_unscored
@@ -317,6 +318,7 @@ class Checkpoints:
             log.warning("the deadline came before this model was validated; the same command resumes from here")
             raise TimeIsUp
         entry["seconds"] = {"validate": self.answering.get_seconds("validate", checkpoint)}
+        entry["observed"] = observe_answers(verified, new=(), tasks=self.tasks)
 
         return self._record_scores(entry)
 

@@ -1,7 +1,8 @@
 """The sampling policy: decides how the next samples are drawn, from the run's earlier updates.
 
-Each update's row stores what was observed, and decisions depend only on those rows. So a resumed run repeats its
-decisions, as does any run that is given the same rows. The decisions do not apply to held-out prompts.
+Each update's row stores what was observed, as does the starting model's validation, and decisions depend on nothing
+else. So a resumed run repeats its decisions, as does any run that is given the same rows. The decisions do not apply to
+held-out prompts.
 """
 
 from __future__ import annotations
@@ -27,10 +28,10 @@ log = logging.getLogger("haloforge")
 DECIDED = ("stop", "budget", "max_tokens", "exploration_scale", "temperature")
 """The fields of an `Update` that the policy decides."""
 END_OF_BLOCK = "\n```\n"
-RECENT_PROMPTS = 64
-"""Decisions look back over at least this many prompts."""
-MIN_RIGHT_ANSWERS = 16
-"""They look further back until the samples include this many correct answers."""
+RECENT_ANSWERS = 256
+"""The decision to stop after the first code block looks back over this many answers, or over all if there are fewer."""
+MIN_ANSWERS = 10
+"""It needs at least this many, which the smallest validation set has."""
 MIN_PROSE_SHARE = 0.1
 """Generation stops after the first code block once more than this share of all text comes after it."""
 MAX_HARMED_SHARE = 0.02
@@ -79,7 +80,7 @@ def observe_answers(
 
         counts.update(characters=len(text), prose=len(prose), thinking=int(shows_thought(text)), harmed=int(is_harmed))
         if is_solved(judged, task) and judged.sample.finish_reason == "stop":
-            counts.update(right=1, right_harmed=int(is_harmed))
+            counts.update(right_harmed=int(is_harmed))
     return dict(+counts)
 
 
@@ -104,10 +105,17 @@ class SamplingPolicy:
     Args:
         staleness: how many updates the sampling weights lag behind the trained ones. 0 is on-policy.
         history: RAFT's updates in earlier cycles.
+        at_start: `observe_answers` of the validation answers of the model that RAFT began with.
     """
 
     def __init__(
-        self, tasks: TrainingTasks, cycle: int, schedule: Schedule, staleness: int, history: list[UpdateEntry]
+        self,
+        tasks: TrainingTasks,
+        cycle: int,
+        schedule: Schedule,
+        staleness: int,
+        history: list[UpdateEntry],
+        at_start: Mapping[str, int],
     ) -> None:
         config = tasks.config
         self._config = config
@@ -119,8 +127,10 @@ class SamplingPolicy:
         self._needs_whole_groups = tasks.objective.has_advantages or tasks.are_scored
         """Advantages and reward functions both compare a prompt's samples, so none of them may pause."""
 
-        self._recent: list[UpdateEntry] = []
-        self._decisions = [Decisions(self._limit_budget(FIRST_BUDGET_SHARE * config.generation.max_new_tokens))]
+        self._observed = [at_start]
+        """What was observed at the start, and then in each update."""
+        first_budget = self._limit_budget(FIRST_BUDGET_SHARE * config.generation.max_new_tokens)
+        self._decisions = [Decisions(first_budget, self._decide_stop(so_far=()))]
         """Entry n has the decisions that apply after the first n updates of `history`."""
         self.history = history
         """RAFT's updates so far."""
@@ -153,8 +163,11 @@ class SamplingPolicy:
         """Add a finished update to the history."""
         self.history.append(update)
         self._decide(update)
-        if logs_changes:
-            self._log_changes(*self._decisions[-2:])
+
+        # A decision that holds from the start is told after the first update.
+        earlier_stop = self._decisions[-2].stop if len(self.history) > 1 else ()
+        if logs_changes and self._decisions[-1].stop and not earlier_stop:
+            log.info("the model keeps writing after its code, so training samples stop after the first code block")
 
     @property
     def is_refining(self) -> bool:
@@ -167,38 +180,29 @@ class SamplingPolicy:
         can_pause = self._config.raft.adaptive and not self._needs_whole_groups and not self._has_episodes
         return budget if can_pause and budget < self._config.generation.max_new_tokens else None
 
-    def _log_changes(self, before: Decisions, now: Decisions) -> None:
-        if now.stop and not before.stop:
-            log.info("the model keeps writing after its code, so training samples now stop after the first code block")
-
     def _decide(self, update: UpdateEntry) -> None:
-        self._recent.append(update)
-        while _is_enough(self._recent[1:]):
-            del self._recent[0]
+        self._observed.append(update["observed"])
+        before = self._decisions[-1]
 
-        lengths = [recent["observed"].get("long", 0) for recent in self._recent[-BUDGET_UPDATES:]]
-        samples = self._decisions[-1].samples + sum(update["prompts"].values())
-        self._decisions.append(Decisions(self._limit_budget(fmean(lengths)), self._decide_stop(), samples))
+        lengths = [observed["long"] for observed in self._observed[-BUDGET_UPDATES:] if "long" in observed]
+        samples = before.samples + sum(update["prompts"].values())
+        self._decisions.append(
+            Decisions(self._limit_budget(fmean(lengths or [0])), self._decide_stop(before.stop), samples)
+        )
 
-    def _decide_stop(self) -> tuple[str, ...]:
+    def _decide_stop(self, so_far: tuple[str, ...]) -> tuple[str, ...]:
         """Choose the stop strings: the end of the first code block, once that saves time and loses nothing."""
         counts = Counter[str]()
-        for recent in self._recent:
-            counts.update(recent["observed"])
+        for observed in reversed(self._observed):
+            counts.update(observed)
+            if counts["answers"] >= RECENT_ANSWERS:
+                break
         if counts["thinking"] or self._has_episodes:  # a thought or a call may have draft code blocks
             return ()
 
         may_decide = self._config.raft.adaptive and not self._config.generation.stop
-        has_evidence = counts["right"] >= MIN_RIGHT_ANSWERS and _is_enough(self._recent)
         is_safe = not counts["right_harmed"] and counts["harmed"] <= MAX_HARMED_SHARE * counts["answers"]
         saves_time = counts["prose"] > MIN_PROSE_SHARE * counts["characters"]
-        if may_decide and has_evidence and is_safe and saves_time:
+        if may_decide and counts["answers"] >= MIN_ANSWERS and is_safe and saves_time:
             return (END_OF_BLOCK,)
-        return self._decisions[-1].stop
-
-
-def _is_enough(updates: Sequence[UpdateEntry]) -> bool:
-    """Whether these updates have enough prompts and correct answers to base a decision on."""
-    prompt_count = sum(len(update["prompts"]) for update in updates)
-    correct_count = sum(sum(update["solved"].values()) for update in updates)
-    return prompt_count >= RECENT_PROMPTS and correct_count >= MIN_RIGHT_ANSWERS
+        return so_far

@@ -37,10 +37,18 @@ def solve_half(request, _):
 )
 def test_training_samples_end_with_their_code_only_where_that_is_safe(tmp_path, answer, stops):
     play(run := make(tmp_path, lambda *_: answer))
-    assert [bool(row["decided"]["stop"]) for row in read_updates(tmp_path, 1)] == [False] * 4 + [stops] * 3
+    assert [bool(row["decided"]["stop"]) for row in read_updates(tmp_path, 1)] == [False] + [stops] * 6
     last = [request for request in run.generator.requests if request.for_training][-1]
     assert bool(last.stop) == stops
     assert {(one.stop, one.max_new_tokens) for one in run.generator.requests if not one.for_training} == {((), 1024)}
+
+
+@pytest.mark.parametrize(("answer", "stops"), [(PROSE, True), (f"good <think>easy</think>{PROSE}", False)])
+def test_the_starting_models_validation_decides_for_the_first_sample(tmp_path, answer, stops):
+    run = make(tmp_path, lambda *_: answer)
+    run.validation = {f"v{number}": prompt(f"v{number}") for number in range(10)}
+    play(run)
+    assert {bool(request.stop) for request in run.generator.requests if request.for_training} == {stops}
 
 
 def test_what_the_user_has_set_wins(tmp_path):

@@ -21,7 +21,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.records import NO_CODE
 from haloforge.judge.api.answers import shows_thought
 from haloforge.run.folders.run import RunFolder
-from haloforge.run.folders.statistics import Checkpoint, count_samples
+from haloforge.run.folders.statistics import Checkpoint, count_samples, find_checkpoint_entry
 from haloforge.run.loop.checkpoints import Checkpoints
 from haloforge.run.loop.policy import SamplingPolicy
 from haloforge.run.loop.resuming import count_complete_cycles
@@ -157,7 +157,9 @@ class Curriculum:
             return self._make_reference_source(cycle, self._get_references(cycle))
 
         history = self.leader.read_updates(self._folder.list_sampled_cycles(cycle))
-        policy = SamplingPolicy(self._tasks, cycle, self.schedule, int(overlaps), history)
+        start = find_checkpoint_entry(self.leader.statistics, self.leader.raft_start)
+        at_start = start.get("observed", {}) if start else {}
+        policy = SamplingPolicy(self._tasks, cycle, self.schedule, int(overlaps), history, at_start)
         return self._make_model_source(policy, self._choose_rates(is_from_adapter))
 
     def _make_model_source(self, policy: SamplingPolicy, rates: Rates) -> SampleSource:

@@ -51,6 +51,11 @@ START_TIMEOUTS = {
     "RAY_DASHBOARD_SUBPROCESS_MODULE_WAIT_READY_TIMEOUT": str(START_TIMEOUT_S),
 }
 """Ray reads its start-up limits from these variables. Values that the user has set are kept."""
+SLOW_POLLING = {
+    "METRICS_RECORD_INTERVAL_S": "60",  # the dashboard's own use of memory
+    "REPORTER_UPDATE_INTERVAL_MS": "15000",  # the node's processes, which the dashboard asks for only this often
+}
+"""At Ray's five seconds, each of these takes about 1% of a core from a job on a CPU."""
 CACHE_PATTERNS = ["__pycache__", "*.pyc"]
 
 
@@ -217,7 +222,7 @@ def _start_local(options: dict[str, Any]) -> Any:
     Raises RunStopped if the second try fails too.
     """
     devices.move_amd_visibility()
-    for variable, value in START_TIMEOUTS.items():
+    for variable, value in (START_TIMEOUTS | SLOW_POLLING).items():
         os.environ.setdefault(variable, value)
     os.environ.setdefault("RAY_worker_niceness", "0")  # at Ray's default of 15, a busy program takes 96% of a core
     if "RAY_DASHBOARD_STARTUP_TIMEOUT_S" not in os.environ:  # Ray reads this one when it is imported
@@ -236,6 +241,7 @@ def _start_local(options: dict[str, Any]) -> Any:
                 ray_internals.announce_agent_ports(agent_ports),
                 ray_internals.start_dashboard_from(sockets.LOCAL_DASHBOARD_PORT),
                 ray_internals.prevent_usage_reports(),
+                contextlib.nullcontext() if options["log_to_driver"] else ray_internals.omit_log_monitor(),
             ):
                 return ray.init(
                     **options, address="local", num_cpus=count_cpus(), include_dashboard=True, _temp_dir=session_folder

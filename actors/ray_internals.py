@@ -83,6 +83,17 @@ def prevent_usage_reports() -> AbstractContextManager[None]:
     return _replace(services, "start_ray_process", start_without_reports)
 
 
+def omit_log_monitor() -> AbstractContextManager[None]:
+    """Start no log monitor in this block. It polls the workers' logs ten times a second, even if no driver wants them.
+
+    The dashboard reads the logs itself. `ray.init` has no option for this, and is expected to call
+    `Node.start_log_monitor`.
+    """
+    from ray._private import node
+
+    return _replace(node.Node, "start_log_monitor", lambda _node: None)
+
+
 def start_dashboard_from(port: int) -> AbstractContextManager[None]:
     """Make `ray.init` in this block give its dashboard the first free port from `port` on, instead of from 8265."""
     from ray._private import ray_constants

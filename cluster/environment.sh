@@ -70,12 +70,14 @@ start_ray() {
   local pid cpus limit waited=0
   mkdir -p "$state"
   refuse_second_ray
-  # As for a command's own Ray (actors/cluster.py): workers keep their priority, and a busy machine gets time to start.
+  # As for a command's own Ray (actors/cluster.py): workers keep their priority, a busy machine gets time to start,
+  # and the dashboard polls less often.
   export RAY_worker_niceness=${RAY_worker_niceness:-0} RAY_agent_register_timeout_ms=${RAY_agent_register_timeout_ms:-180000}
   for limit in RAY_gcs_server_port_wait_time_s RAY_raylet_start_wait_time_s RAY_DASHBOARD_STARTUP_TIMEOUT_S \
     RAY_DASHBOARD_SUBPROCESS_MODULE_WAIT_READY_TIMEOUT RAY_worker_register_timeout_seconds; do
     export "$limit=${!limit:-180}"
   done
+  export METRICS_RECORD_INTERVAL_S=${METRICS_RECORD_INTERVAL_S:-60} REPORTER_UPDATE_INTERVAL_MS=${REPORTER_UPDATE_INTERVAL_MS:-15000}
   cpus=$(cd "$root" && "$python" -c 'from haloforge.core.cpus import count_cpus; print(count_cpus())')
   setsid "$python" -P "$root/actors/ray_internals.py" start --block --disable-usage-stats --num-cpus="$cpus" "$@" \
     >"$state/ray.log" 2>&1 </dev/null &

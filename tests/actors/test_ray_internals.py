@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import psutil
 import pytest
 
 from haloforge.actors import ray_internals
@@ -35,6 +36,12 @@ def test_a_local_ray_leaves_the_default_ports_of_agent_and_dashboard_to_a_head(c
     (node,) = ray_internals.make_head_client(cluster.address).get_all_node_info(timeout=10).values()
     assert [getattr(node, name) in sockets.PRIVATE_PORTS for name in ray_internals.AGENT_PORTS] == [True] * 4
     assert int(cluster.dashboard.rpartition(":")[2]) > 8265
+
+
+def test_a_local_ray_whose_logs_nobody_follows_has_no_log_monitor(cluster):
+    commands = [" ".join(child.cmdline()) for child in psutil.Process().children()]
+    assert any("raylet" in command for command in commands)
+    assert not any("log_monitor.py" in command for command in commands)
 
 
 def test_what_is_packed_follows_the_ignore_files_and_has_a_limit(tmp_path):

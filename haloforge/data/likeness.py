@@ -39,13 +39,14 @@ _UNSPACED = {
 _NO_SPACES = "".join(_UNSPACED)
 _VOWEL_SIGNS = "".join(sign for sign in map(chr, range(0x900, 0xE00)) if unicodedata.category(sign)[0] == "M")
 """The vowel signs of Indic scripts, which belong to words although regular expressions do not count them so."""
+_IRREGULAR_SCRIPT = re.compile(f"[{_NO_SPACES}{_VOWEL_SIGNS}]")
 _PIECE = re.compile("".join(f"([{script}])|" for script in _UNSPACED) + rf"(?:[^\W{_NO_SPACES}]|[{_VOWEL_SIGNS}])+")
 """Matches a word, or one character of an unspaced script. The number of the matching group indexes _PIECE_SIZES."""
 _PIECE_SIZES = (_WORD_SIZE, *_UNSPACED.values())
 _WORD_OR_SIGN = re.compile(rf"[^\W{_NO_SPACES}]+|\S")
 _ACCENTS_AND_INVISIBLES = re.compile("[\u00ad\u0300-\u0337\u064b-\u0652\u200b-\u200f\u2060\ufeff]")
 """Accents and invisible characters."""
-_PLAIN_SIGNS = str.maketrans("‘’“”„–—−。、", '\'\'"""---.,')
+_PLAIN_SIGNS = dict(zip("‘’“”„–—−。、", '\'\'"""---.,', strict=True))
 
 
 def _fold_spelling(text: str) -> str:
@@ -53,7 +54,15 @@ def _fold_spelling(text: str) -> str:
     if text.isascii():
         return text.lower()
     bare = _ACCENTS_AND_INVISIBLES.sub("", unicodedata.normalize("NFKD", text).casefold())
-    return unicodedata.normalize("NFC", bare).translate(_PLAIN_SIGNS)
+    text = unicodedata.normalize("NFC", bare)
+    for sign, plain_sign in _PLAIN_SIGNS.items():  # many times as quick as `translate`
+        text = text.replace(sign, plain_sign)
+    return text
+
+
+def squeeze_text(text: str) -> str:
+    """Return `text` in normalised spelling without any spaces. Texts that `normalise_text` equates are equal here."""
+    return "".join(_fold_spelling(text).split())
 
 
 def normalise_text(text: str) -> str:
@@ -64,7 +73,7 @@ def normalise_text(text: str) -> str:
 def list_ngrams(text: str, length: int = NGRAM_WORDS) -> frozenset[str]:
     """Return the word n-grams of `text`, ignoring punctuation. A text shorter than `length` gives one."""
     text = _fold_spelling(text)
-    if text.isascii():
+    if text.isascii() or not _IRREGULAR_SCRIPT.search(text):
         words = _WORD.findall(text)
         runs = zip(*(words[start:] for start in range(length)), strict=False)
         return frozenset(map(" ".join, runs)) or frozenset([" ".join(words)])

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from haloforge.core.escapes import quote_text
 from haloforge.core.progress import log_progress
-from haloforge.data.likeness import group_near_duplicates, list_ngrams, normalise_text
+from haloforge.data.likeness import group_near_duplicates, list_ngrams, normalise_text, squeeze_text
 
 MIN_SHARED_WORDS = 10
 """How many consecutive words two texts must share to count as a leak."""
@@ -92,14 +92,19 @@ class _EvaluationIndex:
         self._name_by_text: dict[str, str] = {}
         self._name_by_question: dict[str, str] = {}
         """Like `_name_by_text`, for texts that end with a signature, keyed without that signature."""
+        self._squeezed: set[str] = set()
+        """The keys of both without their spaces. Looking there first spares most texts the slower `normalise_text`."""
         self.names_by_ngram: dict[str, list[str]] = defaultdict(list)
         self.ngram_counts: dict[str, int] = {}
         """The number of n-grams in each text, by the text's name."""
 
     def add(self, name: str, text: str, ngrams: Sequence[str]) -> None:
         self._name_by_text.setdefault(normalise_text(text), name)
+        self._squeezed.add(squeeze_text(text))
         if signature := _TRAILING_SIGNATURE.search(text):
-            self._name_by_question.setdefault(normalise_text(text[: signature.start()]), name)
+            question = text[: signature.start()]
+            self._name_by_question.setdefault(normalise_text(question), name)
+            self._squeezed.add(squeeze_text(question))
 
         self.ngram_counts[name] = len(ngrams)
         for ngram in ngrams:
@@ -107,12 +112,16 @@ class _EvaluationIndex:
 
     def find_equal(self, text: str) -> str | None:
         """Return the name of an equal text. One of the two may have a signature that the other lacks."""
+        signature = _TRAILING_SIGNATURE.search(text)
+        if not signature and squeeze_text(text) not in self._squeezed:
+            return None
+
         normalised = normalise_text(text)
         if normalised in self._name_by_text:
             return self._name_by_text[normalised]
         if normalised in self._name_by_question:
             return self._name_by_question[normalised]
-        if signature := _TRAILING_SIGNATURE.search(text):
+        if signature:
             return self._name_by_text.get(normalise_text(text[: signature.start()]))
         return None
 

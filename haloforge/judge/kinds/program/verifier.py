@@ -276,11 +276,11 @@ class ProgramVerifier(ProgramRunner):
 
     def _explain_failing_reference(self, task: Task, language: Language) -> str:
         """Return why the task's tests are of no use, if its reference solution shows that; else ""."""
+        if not task.reference or not task.has_checks:
+            return ""
         own_language = self.own_languages.get(language.name)
         is_installed = own_language.is_installed if own_language else all(map(has_tool, language.tools))
-        if not task.reference or not task.has_checks or not is_installed:
-            return ""
-        return self._try_reference(task).fault
+        return self._try_reference(task).fault if is_installed else ""
 
     def check(self, prompts: Sequence[Task]) -> None:
         refuse_answers(self.name, prompts)

@@ -1,133 +1,108 @@
-"""CPU time, memory and longest silence of the commands that read much data, alone or beside another checkout.
+"""Time, memory and longest silence of each interface, at a usual size and at ten times that.
 
-    python -m benchmarks.bench_load [--tasks 100000] [--rows 1000000] [--against CHECKOUT] [--only NAME …]
+    python -m benchmarks.bench_load FOLDER [--only NAME …] [--factors 1 10] [--against CHECKOUT]
 
-Tasks and rows have about 1.5 KB. Their words are drawn from the contest statements in HALOFORGE_TEST_DATA, so they are
-distinct and share only a usual sentence. The dry runs need granite's tokenizer from the hub.
+FOLDER keeps the inputs. They come from HALOFORGE_TEST_DATA, benchmarks/learning and the package index, and the dry runs
+need granite's tokenizer from the hub. Everything runs on one core, and the times include each command's start.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
 import os
-import random
+import shlex
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from benchmarks.learning.recorded_teacher import serve_in_background
+from benchmarks.load.inputs import STUDIES, Inputs
+from benchmarks.load.jobs import JOBS, Job
 from benchmarks.machine import machine
-from haloforge.core.files import RowFile
+from benchmarks.side_by_side import one_core
 
-Row = dict[str, Any]
-
-MODEL = "ibm-granite/granite-4.0-350m"
-TEST_TASKS = 500
-COMMANDS = {
-    "stats": "data stats tasks.jsonl",
-    "split": "data split tasks.jsonl --output {output}",
-    "decontaminate": "data decontaminate tasks.jsonl --against test.jsonl --output {output}.jsonl",
-    "raft-dry-run": f"raft train --model {MODEL} --tasks tasks.jsonl --output {{output}} --dry-run",
-    "sft-dry-run": f"sft train --model {MODEL} --data rows.jsonl --output {{output}} --dry-run",
-}
-STOCK_SENTENCE = "\n\nInput\nThe first line contains the number of test cases t (1 <= t <= 100).\n\nOutput\n"
+THIS_CHECKOUT = Path(__file__).parents[1]
 
 
 class Cost(NamedTuple):
-    cpu_s: float
+    seconds: float
     peak_mb: float
+    """Of the largest process."""
     silent_s: float
-    """The longest time on the clock without a line of output."""
+    """The longest time without a line of output."""
 
     def __str__(self) -> str:
-        return f"{self.cpu_s:.1f} | {self.peak_mb:,.0f} | {self.silent_s:.0f}"
+        return f"{self.seconds:.1f} | {self.peak_mb:,.0f} | {self.silent_s:.0f}"
 
 
-class MadeUpData:
-    def __init__(self, public_data: Path) -> None:
-        self._rng = random.Random(0)
-        statements = RowFile(public_data / "stdio_prompts.jsonl").read()
-        self._words = [word for row in statements for word in row["prompt"].split()]
-        self._programs = [row["code"] for row in RowFile(public_data / "mbpp.jsonl").read()]
-
-    def make_task(self) -> Row:
-        cases = [{"input": self._draw_numbers(6), "output": self._draw_numbers(1)} for _ in range(5)]
-        return {"prompt": self._draw_statement(), "language": "cpp", "tests": cases}
-
-    def make_conversation(self) -> Row:
-        answer = f"{self._draw_words(40)}\n```python\n{self._rng.choice(self._programs)}\n```"
-        messages = [{"role": "user", "content": self._draw_statement()}, {"role": "assistant", "content": answer}]
-        return {"messages": messages}
-
-    def _draw_statement(self) -> str:
-        return self._draw_words(self._rng.randint(80, 200)) + STOCK_SENTENCE + self._draw_words(15)
-
-    def _draw_words(self, count: int) -> str:
-        return " ".join(self._rng.choices(self._words, k=count))
-
-    def _draw_numbers(self, count: int) -> str:
-        return " ".join(str(self._rng.randrange(10**9)) for _ in range(count)) + "\n"
-
-
-def write_rows(file: Path, make_row: Callable[[], Row], count: int) -> None:
-    with file.open("w", encoding="utf-8") as opened:
-        opened.writelines(json.dumps(make_row()) + "\n" for _ in range(count))
-
-
-def measure(words: Sequence[str], checkout: Path, folder: Path) -> Cost:
-    """Run a command of this checkout's haloforge in the folder."""
-    environment = {**os.environ, "PYTHONPATH": str(checkout), "PYTHONUNBUFFERED": "1", "HALOFORGE_HOME": str(folder)}
-    command = [sys.executable, "-m", "haloforge", *words]
-    with subprocess.Popen(
-        command, cwd=folder, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-    ) as process:
+def measure(command: str, checkout: Path) -> Cost:
+    """Run Python with these arguments in an empty folder, on a checkout's haloforge."""
+    environment = {**os.environ, "PYTHONPATH": str(checkout), "PYTHONUNBUFFERED": "1"}
+    times = [time.monotonic()]
+    lines = []
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        subprocess.Popen(
+            [sys.executable, *shlex.split(command)],
+            cwd=folder,
+            env=environment,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        ) as process,
+    ):
         assert process.stdout is not None
-        times = [time.monotonic()]
-        last_line = ""
         for line in process.stdout:
             times.append(time.monotonic())
-            last_line = line
+            lines.append(line)
         _, status, usage = os.wait4(process.pid, 0)
+        times.append(time.monotonic())
 
     if status:
-        raise SystemExit(f"haloforge {' '.join(words)} failed in {checkout}: {last_line}")
-    silent_s = max(later - earlier for earlier, later in pairwise([*times, time.monotonic()]))
-    return Cost(usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024, silent_s)
+        raise SystemExit(f"python {command} failed in {checkout}:\n{''.join(lines[-15:])}")
+    silent_s = max(later - earlier for earlier, later in pairwise(times))
+    return Cost(times[-1] - times[0], usage.ru_maxrss / 1024, silent_s)
+
+
+@contextmanager
+def open_command(job: Job, inputs: Inputs, size: int) -> Iterator[str]:
+    """Yield the job's command, while the server that it needs is running."""
+    command = job.make_command(inputs, size)
+    if not job.teacher:
+        yield command
+        return
+    with serve_in_background(STUDIES / f"{job.teacher}.jsonl") as url:
+        yield command.replace("{url}", url)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--tasks", type=int, default=100_000)
-    parser.add_argument("--rows", type=int, default=1_000_000, help="for SFT")
-    parser.add_argument("--against", type=Path, help="another checkout of haloforge")
-    parser.add_argument("--only", nargs="+", choices=COMMANDS, default=list(COMMANDS))
-    arguments = parser.parse_args()
-    data = MadeUpData(Path(os.environ["HALOFORGE_TEST_DATA"]))
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--only", nargs="+", choices=JOBS, default=list(JOBS))
+    parser.add_argument("--factors", type=float, nargs="+", default=[1, 10], help="on each job's usual size")
+    parser.add_argument("--against", type=Path, help="another checkout of haloforge, which has these commands")
+    options = parser.parse_args()
+    inputs = Inputs(options.folder.resolve())
 
     print(machine())
-    other_heading = " the other's CPU s | MB | silent s | times as quick |" if arguments.against else ""
-    print(f"| command | size | CPU s | MB | silent s |{other_heading}")
-    print("|---|" + "--:|" * (8 if arguments.against else 4))
-    with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        write_rows(folder / "test.jsonl", data.make_task, TEST_TASKS)
-        write_rows(folder / "tasks.jsonl", data.make_task, arguments.tasks)
-        if "sft-dry-run" in arguments.only:
-            write_rows(folder / "rows.jsonl", data.make_conversation, arguments.rows)
-
-        for title in arguments.only:
-            size = arguments.rows if title == "sft-dry-run" else arguments.tasks
-            ours = measure(COMMANDS[title].format(output=title).split(), Path(__file__).parents[1], folder)
-            row = f"| {title} | {size:,} | {ours} |"
-            if arguments.against:
-                words = COMMANDS[title].format(output=f"other-{title}").split()
-                theirs = measure(words, arguments.against.resolve(), folder)
-                row += f" {theirs} | {theirs.cpu_s / ours.cpu_s:.1f} |"
+    other_heading = " the other's seconds | MB | silent s | times as quick |" if options.against else ""
+    print(f"| job | size | seconds | MB | silent s |{other_heading}")
+    print("|---|" + "--:|" * (8 if options.against else 4))
+    for name in options.only:
+        for factor in options.factors:
+            size = round(factor * JOBS[name].usual_size)
+            with open_command(JOBS[name], inputs, size) as command, one_core():
+                ours = measure(command, THIS_CHECKOUT)
+                row = f"| {name} | {size:,} {JOBS[name].unit} | {ours} |"
+                if options.against:
+                    theirs = measure(command, options.against.resolve())
+                    row += f" {theirs} | {theirs.seconds / ours.seconds:.1f} |"
             print(row, flush=True)
 
 

@@ -23,15 +23,15 @@ from benchmarks.learning.studies import Study, print_table, read_greedy_scores
 from benchmarks.machine import machine
 from benchmarks.pace import our_job
 from benchmarks.pace.timeline import Checkpoint, read_timeline
+from benchmarks.task_sets import MODEL
 from haloforge.core.cpus import count_cpus
 from haloforge.processes.tuning import THREAD_WAITING, preload_jemalloc
 
-MODEL = "ibm-granite/granite-4.0-350m"
 TARGET = 0.45
 RATES = ("5e-5", "1e-4", "2e-4")
 TRIAL_MINUTES = 15
 TRL_MINUTES = 60
-OUR_CHECKPOINTS = 4
+OUR_SAMPLES = 1000
 VLLM_ON_CPU = {"VLLM_CPU_KVCACHE_SPACE": "1", "VLLM_CPU_OMP_THREADS_BIND": "nobind", "TORCHDYNAMO_DISABLE": "1"}
 
 
@@ -113,8 +113,11 @@ def main() -> None:
     best_rate = max(RATES, key=lambda rate: trials[rate].rate)
     theirs = race.score_curve(race.train_trl(best_rate, TRL_MINUTES))
 
-    our_job.train(MODEL, race.training_tasks, race.folder / "haloforge", OUR_CHECKPOINTS)
-    ours = race.score_curve(race.folder / "haloforge")
+    our_folder = race.folder / "haloforge"
+    flags = [f"--model={MODEL}", f"--tasks={race.training_tasks}"]
+    our_job.train(flags, our_folder, lambda checkpoint: checkpoint.samples >= OUR_SAMPLES)
+    # TRL's checkpoints are about as many samples apart as every second update.
+    ours = [race.score_checkpoint(our_folder, checkpoint) for checkpoint in read_timeline(our_folder)[1::2]]
 
     curves = {"haloforge": ours}
     for rate in RATES:

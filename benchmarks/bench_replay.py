@@ -27,19 +27,30 @@ from typing import NamedTuple
 import psutil
 
 from benchmarks.machine import machine
-from benchmarks.peer_job import KV_CACHE_GIB
 from benchmarks.replay import forced_answers
-from benchmarks.replay.sets import SETS
 from benchmarks.side_by_side import one_core, ratio
+from benchmarks.task_sets import KV_CACHE_GIB, LIBRARY, MODEL, WITHOUT_GENERAL_TASKS, Sizes, write_parts
 from haloforge.core.files import RowFile
 from haloforge.progress.time_sheet import PARTS
 from haloforge.run.folders.run import STATISTICS_FILE
 
 THIS_CHECKOUT = Path(__file__).parents[1]
-WITHOUT_GENERAL_TASKS = ("--set=replay.own_answers=false", "--set=evaluation.forgetting=false")
-"""Release 0.6 neither does this work nor knows these settings."""
 
 Answers = dict[str, list[int]]
+
+
+class Job(NamedTuple):
+    sizes: Sizes
+    flags: Sequence[str]
+    """Release 0.6 understands them too."""
+
+
+JOBS = {
+    "go": Job(Sizes(32, 12, 24), ["--cycles=1", "--set=raft.references=false"]),
+    "repairs": Job(Sizes(128, 32, 64), ["--cycles=1"]),
+    # The first cycle is SFT on the references.
+    "library": Job(Sizes(32, 12, 24), ["--cycles=2", f"--set=verifier.python_packages=[{LIBRARY}]"]),
+}
 
 
 class Timing(NamedTuple):
@@ -58,7 +69,7 @@ class Timing(NamedTuple):
 
 def run_job(checkout: Path, tasks: Path, flags: Sequence[str], output: Path, plugins: Sequence[Path] = ()) -> float:
     """Run a checkout's job on the parts in the folder `tasks`, and return the CPU seconds of its core."""
-    has_general_tasks = (checkout / "haloforge/run/loop/forgetting.py").exists()
+    has_general_tasks = (checkout / "haloforge/run/loop/forgetting.py").exists()  # 0.6 lacks those settings
     command = [
         *(sys.executable, "-P", "-m", "haloforge.raft", f"--tasks={tasks}/train.jsonl", f"--output={output}"),
         *(f"--set=evaluation.prompts.{part}={tasks}/{part}.jsonl" for part in ("validation", "test")),
@@ -127,9 +138,8 @@ def count_unrecorded(answers: Answers, recorded: Answers) -> int:
 
 def compare(name: str, options: argparse.Namespace) -> None:
     tasks = options.folder.resolve() / name
-    flags = [f"--model={options.model}", *SETS[name].flags]
-    if not (tasks / "test.jsonl").exists():
-        SETS[name].write(tasks, options.scale)
+    flags = [f"--model={options.model}", *JOBS[name].flags]
+    write_parts(name, Sizes(*(round(options.scale * size) for size in JOBS[name].sizes)), tasks)
     recorded = record(tasks, flags)
 
     checkouts = {"this": THIS_CHECKOUT, "other": options.other.resolve()}
@@ -151,10 +161,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("other", type=Path, help="the folder of the other checkout")
     parser.add_argument("folder", type=Path, help="keeps the tasks and the recorded answers for the next time")
-    parser.add_argument("--only", nargs="+", choices=SETS, default=list(SETS))
+    parser.add_argument("--only", nargs="+", choices=JOBS, default=list(JOBS))
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--scale", type=float, default=1.0, help="a factor on the numbers of tasks, in a new folder")
-    parser.add_argument("--model", default="ibm-granite/granite-4.0-350m")
+    parser.add_argument("--model", default=MODEL)
     options = parser.parse_args()
 
     with one_core():

@@ -28,7 +28,7 @@ def fetch_project(requirement: str, folder: Path) -> Path:
     shutil.unpack_archive(sdist, folder)
     project = (folder / sdist.name.removesuffix(".tar.gz")).rename(folder / name)
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", project / ".venv"], check=True)
-    wanted = ["-e", str(project), *TEST_PACKAGES[requirement]]
+    wanted = ["-e", str(project), *TEST_PACKAGES.get(requirement, ())]
     subprocess.run([*pip, "--python", project / ".venv/bin/python", "install", *wanted], check=True)
     return project
 

@@ -8,7 +8,11 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
@@ -18,7 +22,7 @@ from haloforge.core.files import RowFile
 MODEL = "recorded"
 
 
-def serve(replies_file: Path, port: int) -> None:
+def make_server(replies_file: Path, port: int, unanswered: Path) -> HTTPServer:
     replies = {row["request"]: row["reply"] for row in RowFile(replies_file).read()}
 
     class Handler(BaseHTTPRequestHandler):
@@ -29,7 +33,7 @@ def serve(replies_file: Path, port: int) -> None:
             messages = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["messages"]
             request = hashlib.sha256(messages[-1]["content"].encode()).hexdigest()[:12]
             if request not in replies:
-                with open("unanswered.jsonl", "a", encoding="utf-8") as file:
+                with unanswered.open("a", encoding="utf-8") as file:
                     print(json.dumps({"request": request, "messages": messages}), file=file)
 
             message = {"role": "assistant", "content": replies.get(request, "")}
@@ -43,8 +47,22 @@ def serve(replies_file: Path, port: int) -> None:
             self.end_headers()
             self.wfile.write(content)
 
-    HTTPServer(("127.0.0.1", port), Handler).serve_forever()
+        def log_message(self, format: str, *args: Any) -> None:
+            """Print no line for each request."""
+
+    return HTTPServer(("127.0.0.1", port), Handler)
+
+
+@contextmanager
+def serve_in_background(replies_file: Path) -> Iterator[str]:
+    """Yield the address of a server on a free port. It keeps no record of unanswered requests."""
+    with make_server(replies_file, port=0, unanswered=Path(os.devnull)) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}/v1"
+        finally:
+            server.shutdown()
 
 
 if __name__ == "__main__":
-    serve(Path(sys.argv[1]), int(sys.argv[2]))
+    make_server(Path(sys.argv[1]), int(sys.argv[2]), Path("unanswered.jsonl")).serve_forever()

@@ -1,1 +1,1 @@
-"""The two sides of bench_pace, and the record of checkpoints that they share."""
+"""The sides of bench_pace and bench_race, the record of their checkpoints, and the scoring of those."""

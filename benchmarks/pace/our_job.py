@@ -1,4 +1,4 @@
-"""haloforge's side of bench_pace: the default job of one hour, watched until it has saved enough checkpoints."""
+"""haloforge's side of a race: a job of one hour, whose checkpoints are kept until it has gone far enough."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 import time
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from benchmarks.pace.timeline import Checkpoint, add_to_timeline, read_timeline
@@ -14,21 +15,23 @@ from haloforge.run.folders.statistics import count_samples
 from haloforge.run.loop.resuming import find_average
 
 POLL_S = 2.0
-SAMPLES_BETWEEN_CHECKPOINTS = 250
-"""That is every second update. TRL's checkpoints are about as many samples apart."""
 
 
-def train(model: str, tasks: Path, folder: Path, checkpoints: int) -> None:
-    """Fill `folder` with the job's first checkpoints and their timeline."""
-    if len(read_timeline(folder)) >= checkpoints:
+def train(flags: Sequence[str], folder: Path, is_far_enough: Callable[[Checkpoint], bool]) -> None:
+    """Fill `folder` with the weights after each update of the job's first cycle, and with their timeline."""
+
+    def is_done() -> bool:
+        return any(map(is_far_enough, read_timeline(folder)))
+
+    if is_done():
         return
     shutil.rmtree(folder, ignore_errors=True)  # a resumed job would not be timed from its first command
     folder.mkdir(parents=True)
 
-    command = [sys.executable, "-m", "haloforge.raft", "--model", model, "--tasks", str(tasks), "--hours", "1"]
+    command = [sys.executable, "-m", "haloforge.raft", *flags, "--hours=1", f"--output={folder / 'run'}"]
     began = time.monotonic()
-    with subprocess.Popen([*command, "--output", str(folder / "run")]) as job:
-        while job.poll() is None and len(read_timeline(folder)) < checkpoints:
+    with subprocess.Popen(command) as job:
+        while job.poll() is None and not is_done():
             time.sleep(POLL_S)
             _keep_new_checkpoint(folder, minutes=(time.monotonic() - began) / 60)
         job.terminate()
@@ -38,14 +41,12 @@ def train(model: str, tasks: Path, folder: Path, checkpoints: int) -> None:
 
 
 def _keep_new_checkpoint(folder: Path, minutes: float) -> None:
-    """Copy the newest update's weights if they are due, because the run soon deletes them."""
+    """Copy the newest update's weights, because the run soon deletes them."""
     run = RunFolder.read(folder / "run")
     updates = run.read_updates([1])
-    samples = count_samples(run.statistics, 1, updates)
-    kept_at = max((checkpoint.samples for checkpoint in read_timeline(folder)), default=0)
-    if samples - kept_at < SAMPLES_BETWEEN_CHECKPOINTS or not updates[-1]["report"]:
+    name = f"update-{len(updates)}"
+    if not updates or not updates[-1]["report"] or (folder / name).exists():
         return
 
-    name = f"update-{len(updates)}"
     shutil.copytree(find_average(run.update_adapter(1, len(updates))), folder / name)
-    add_to_timeline(folder, Checkpoint(name, minutes, samples))
+    add_to_timeline(folder, Checkpoint(name, minutes, count_samples(run.statistics, 1, updates)))

@@ -1,1 +1,1 @@
-"""The parts of bench_replay: its sets of tasks, and the plugin that makes vLLM write recorded answers."""
+"""The plugin with which bench_replay makes vLLM write recorded answers."""

@@ -1,0 +1,160 @@
+"""Minutes from the typed command to a fixed accuracy: haloforge beside a tuned script of vLLM and TRL.
+
+    taskset -c 0 python -m benchmarks.bench_race {repairs,library} FOLDER [--sides …] [--seeds 0 1 2]
+
+Both train granite-4.0-350m in float32 with the same recipe: by RAFT on the repairs, and by SFT on the library's
+references. haloforge also validates, but has no test set and no general tasks, because the script has none.
+Checkpoints are scored afterwards on dev tasks that neither side sees. A repeated command goes on where it stopped.
+
+The tasks come from HALOFORGE_TEST_DATA, and `library` needs the package portion in this Python.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+from pathlib import Path
+from statistics import fmean
+from typing import NamedTuple
+
+from benchmarks.learning.studies import print_table
+from benchmarks.machine import machine
+from benchmarks.pace import our_job
+from benchmarks.pace.scoring import score_checkpoints
+from benchmarks.pace.timeline import Checkpoint, read_timeline
+from benchmarks.task_sets import KV_CACHE_GIB, LIBRARY, MODEL, WITHOUT_GENERAL_TASKS, Sizes, write_parts
+from haloforge.benchmark.local import find_start_point
+from haloforge.config import RaftConfig
+from haloforge.processes.tuning import KEPT_MEMORY, preload_jemalloc
+
+
+class Course(NamedTuple):
+    sizes: Sizes
+    minutes: float
+    """Each side trains until its first checkpoint after this time."""
+    target: float
+    """The share of the dev tasks to reach."""
+    packages: tuple[str, ...] = ()
+
+
+COURSES = {
+    "repairs": Course(Sizes(1000, 40, 100), minutes=6, target=0.4),
+    "library": Course(Sizes(376, 24, 80), minutes=8, target=0.1, packages=(LIBRARY,)),
+}
+SCRIPTS = {
+    "script": (),
+    "script-large-rounds": ("--samples-per-round=256",),
+    "script-large-passes": ("--samples-per-pass=2",),
+}
+"""The script's set-ups, with their flags. A side of any other name is haloforge."""
+SCORED_SHARES = (0.6, 1.0)
+"""The checkpoints nearest to these shares of the course's minutes are scored."""
+
+
+class Point(NamedTuple):
+    minutes: float
+    rate: float
+
+
+def train(side: str, seed: int, course: Course, tasks: Path, folder: Path) -> None:
+    def is_far_enough(checkpoint: Checkpoint) -> bool:
+        return checkpoint.minutes >= course.minutes
+
+    if side not in SCRIPTS:
+        flags = [
+            *(f"--model={MODEL}", f"--tasks={tasks}/train.jsonl", f"--set=seed={seed}", "--no-cache"),
+            *(f"--set=evaluation.prompts.validation={tasks}/validation.jsonl", "--set=evaluation.holdout=0"),
+            *(f"--set=generation.kv_cache_gib={KV_CACHE_GIB}", "--set=generation.dtype=float32"),
+            *(f"--set=verifier.python_packages=[{','.join(course.packages)}]", *WITHOUT_GENERAL_TASKS),
+        ]
+        our_job.train(flags, folder, is_far_enough)
+    elif not any(map(is_far_enough, read_timeline(folder))):
+        shutil.rmtree(folder, ignore_errors=True)
+        command = [sys.executable, "-m", "benchmarks.pace.script_job", find_start_point(MODEL).base_dir]
+        command += [f"{tasks}/train.jsonl", str(folder), f"--minutes={course.minutes}", f"--seed={seed}"]
+        # The script gets the allocator that haloforge's processes have.
+        subprocess.run([*command, *SCRIPTS[side]], env=os.environ | KEPT_MEMORY | preload_jemalloc(), check=True)
+
+
+def choose_checkpoints(folder: Path, course: Course) -> list[Checkpoint]:
+    timeline = read_timeline(folder)
+    return [
+        min(timeline, key=lambda checkpoint: abs(checkpoint.minutes - share * course.minutes))
+        for share in SCORED_SHARES
+    ]
+
+
+def find_arrival(curve: Sequence[Point], target: float) -> float | None:
+    """Return the minutes at which straight lines between the points first reach the target."""
+    for earlier, later in pairwise(curve):
+        if earlier.rate < target <= later.rate:
+            share = (target - earlier.rate) / (later.rate - earlier.rate)
+            return earlier.minutes + share * (later.minutes - earlier.minutes)
+    return None
+
+
+def average_curves(curves: Sequence[Sequence[Point]]) -> list[Point]:
+    return [
+        Point(fmean(point.minutes for point in points), fmean(point.rate for point in points))
+        for points in zip(*curves, strict=True)
+    ]
+
+
+def score(runs: Mapping[str, Sequence[Path]], course: Course, tasks: Path) -> dict[str, list[list[Point]]]:
+    """Return each side's curves. They begin with the base model's score, at the typed command."""
+    chosen = {folder: choose_checkpoints(folder, course) for folders in runs.values() for folder in folders}
+    adapters = [folder / checkpoint.name for folder, checkpoints in chosen.items() for checkpoint in checkpoints]
+    models = list(dict.fromkeys([tasks / "base", *adapters]))
+
+    config = RaftConfig().with_values({"verifier.python_packages": list(course.packages)})
+    scoring = score_checkpoints(find_start_point(MODEL).base_dir, tasks / "test.jsonl", models, config)
+    rates = dict(zip(models, asyncio.run(scoring), strict=True))
+
+    def make_curve(folder: Path) -> list[Point]:
+        points = [Point(checkpoint.minutes, rates[folder / checkpoint.name]) for checkpoint in chosen[folder]]
+        return [Point(0.0, rates[tasks / "base"]), *points]
+
+    return {side: list(map(make_curve, folders)) for side, folders in runs.items()}
+
+
+def describe_curve(curve: Sequence[Point], target: float) -> list[str]:
+    arrival = find_arrival(curve, target)
+    points = ", ".join(f"{point.rate:.0%} at {point.minutes:.1f}" for point in curve)
+    return [points, "not reached" if arrival is None else f"{arrival:.1f}"]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("course", choices=COURSES)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--sides", nargs="+", default=["haloforge", "script"], help=f"also: {', '.join(SCRIPTS)}")
+    parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
+    parser.add_argument("--no-scores", action="store_true", help="only train, such as one side on each core")
+    options = parser.parse_args()
+
+    course = COURSES[options.course]
+    tasks = options.folder.resolve() / options.course
+    write_parts(options.course, course.sizes, tasks)
+    for seed in options.seeds:
+        for side in options.sides:
+            train(side, seed, course, tasks, tasks / f"{side}-{seed}")
+    if options.no_scores:
+        return
+
+    runs = {side: [tasks / f"{side}-{seed}" for seed in options.seeds] for side in options.sides}
+    rows = []
+    for side, curves in score(runs, course, tasks).items():
+        named_curves = dict(zip(map(str, options.seeds), curves, strict=True)) | {"mean": average_curves(curves)}
+        rows += [[side, seed, *describe_curve(curve, course.target)] for seed, curve in named_curves.items()]
+    print(machine())
+    print_table(["side", "seed", "dev tasks solved, at minutes", f"minutes to {course.target:.0%}"], rows)
+
+
+if __name__ == "__main__":
+    main()

@@ -57,9 +57,24 @@ SFT_KEYS = {
     "training.gradient_checkpointing": "hardware.gradient_checkpointing",
 }
 """Keys of halo-forge's configs for SFT."""
+RAFT_KEYS = {
+    "base_model": "model.name",
+    "threshold": "raft.reward_threshold",
+    "reward_threshold": "raft.reward_threshold",
+    "keep": "raft.keep_top_percent",
+    "keep_percent": "raft.keep_top_percent",
+    "samples": "raft.samples_per_prompt",
+    "temperature": "generation.temperature",
+    "max_new_tokens": "generation.max_new_tokens",
+    "system_prompt": "generation.system_prompt",
+    "min_samples_per_cycle": "raft.min_samples",
+    "raft.min_samples_per_cycle": "raft.min_samples",
+}
+"""Keys of halo-forge's configs for RAFT."""
 OTHER_KEYS = {
     # halo-forge
     **SFT_KEYS,
+    **RAFT_KEYS,
     "hardware.attn_implementation": "model.attn_implementation",
     "verifier.class": "verifier.type",
     "bf16": "hardware.bf16",
@@ -108,6 +123,9 @@ def translate_keys(known: Collection[str], source: str, values: Mapping[str, Any
             raise BadInput(f"{source}: {name} is set twice, once as {other}; leave one of them out")
         translated[name] = value
         spellings[name] = path
+
+    if "base_model" in values and values.get("model", values["base_model"]) != values["base_model"]:
+        raise BadInput(f"{source}: model is set twice, once as base_model; leave one of them out")
 
     # Settings that imply others.
     enabled_names = {

@@ -28,23 +28,14 @@ from haloforge.core.texts import read_text
 from haloforge.migrations.settings import is_stored_config, upgrade_stored_settings
 
 SUGGESTED_KEYS = {
-    "base_model": "model",
     "output": "output_dir",
-    "threshold": "raft.reward_threshold",
-    "reward_threshold": "raft.reward_threshold",
-    "keep": "raft.keep_top_percent",
-    "keep_percent": "raft.keep_top_percent",
     "cycles": "raft.num_cycles",
-    "samples": "raft.samples_per_prompt",
     "samples_per_prompt": "raft.samples_per_prompt",
-    "temperature": "generation.temperature",
-    "max_new_tokens": "generation.max_new_tokens",
     "learning_rate": "training.learning_rate",
     "train_file": "data.train_file",
-    "raft.min_samples_per_cycle": "raft.min_samples",
     "training.num_epochs": "training.epochs",
 }
-"""Keys that halo-forge accepted and ignored, and what their authors meant, for the hint after an unknown key."""
+"""What people mean by some keys that do not exist, for the hint after an unknown key."""
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,6 @@ REMOVED_NAMES = {
     "raft.sample_weight": "raft.objective (rloo for relative, raft for passed)",
     "generation.help": "generation.few_shot",
     "generation.help_cycles": "generation.few_shot_cycles",
-    "system_prompt": "generation.system_prompt",
     "data.train_on_evaluation_data": "train_on_evaluation_data",
     "verifier.args.trl_form": "nothing: reward functions get answers as TRL decodes them",
 }

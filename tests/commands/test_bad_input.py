@@ -178,7 +178,7 @@ TABLE: dict[str, tuple[list[str], list[str]]] = {
     "a language that no verifier knows": (prompts("cobol.jsonl"), ["cannot judge cobol", "c, cpp"]),
     "an unknown key": ([*RUN, "--set", "training.epoch=2"], ["training.epoch", "did you mean 'training.epochs'"]),
     "an unknown key in a file": (["--config", "misspelt.yaml"], ["misspelt.yaml", "generation.temperature"]),
-    "a key of another system": ([*RUN, "--set", "keep=0.5"], ["did you mean 'raft.keep_top_percent'"]),
+    "a key of another system": ([*RUN, "--set", "cycles=2"], ["did you mean 'raft.num_cycles'"]),
     "a number that is a word": (
         ["--config", "words.yaml"],
         ["words.yaml", "training.learning_rate", "'fast'", "number"],

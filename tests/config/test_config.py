@@ -203,10 +203,7 @@ def test_what_a_run_was_started_with_comes_back_from_its_dump_and_nothing_else()
 @pytest.mark.parametrize(
     ("text", "named"),
     [
-        ("base_model: x", "did you mean 'model'"),
-        ("threshold: 0.5", "did you mean 'raft.reward_threshold'"),
-        ("keep: 0.5", "did you mean 'raft.keep_top_percent'"),
-        ("samples: 4", "did you mean 'raft.samples_per_prompt'"),
+        ("cycles: 4", "did you mean 'raft.num_cycles'"),
         ("generation: {temperature_start: 1.0}", "temperature_start and temperature_end need each other"),
         ("placement: {mode: colocate}", "placement.mode"),
     ],

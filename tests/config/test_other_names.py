@@ -26,6 +26,27 @@ def test_halo_forges_keys_set_ours(tmp_path):
     assert schema.load(SftConfig, file) == schema.load(SftConfig, None, ours)
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "threshold: 0.3\nkeep: 0.4\nmin_samples_per_cycle: 9",
+        "reward_threshold: 0.3\nkeep_percent: 0.4\nraft: {min_samples_per_cycle: 9}",
+    ],
+)
+def test_halo_forges_keys_for_raft_take_effect(tmp_path, text):
+    file = tmp_path / "raft.yaml"
+    file.write_text(f"base_model: m\nsamples: 3\ntemperature: 0.2\nmax_new_tokens: 50\nsystem_prompt: Hi\n{text}")
+    raft = {"reward_threshold": 0.3, "keep_top_percent": 0.4, "min_samples": 9, "samples_per_prompt": 3}
+    generation = {"temperature": 0.2, "max_new_tokens": 50, "system_prompt": "Hi"}
+    assert schema.load(RaftConfig, file) == RaftConfig(model="m", raft=raft, generation=generation)
+
+
+@pytest.mark.parametrize("name", ["model", "model.name"])
+def test_base_model_may_not_contradict_the_model(name):
+    with pytest.raises(BadInput, match="set twice, once as base_model"):
+        schema.load(RaftConfig, None, {name: "a", "base_model": "b"})
+
+
 def test_other_and_removed_names_mean_nothing_else():
     assert set(OTHER_KEYS.values()) <= KNOWN_KEYS
     assert not {*OTHER_KEYS, *REMOVED_NAMES} & KNOWN_KEYS
@@ -37,7 +58,6 @@ def test_other_and_removed_names_mean_nothing_else():
         (RaftConfig, {"raft.focus": True}, "use raft.dynamic_sampling"),
         (RaftConfig, {"raft.sample_weight": "relative"}, "rloo for relative"),
         (RaftConfig, {"verifier.args": {"trl_form": True}}, "trl_form was removed"),
-        (SftConfig, {"system_prompt": "Be brief."}, "use generation.system_prompt"),
     ],
 )
 def test_a_removed_setting_is_refused_with_its_name_of_today(kind, typed, advice):

@@ -50,7 +50,8 @@ COURSES = {
 SCRIPTS = {
     "script": (),
     "script-large-rounds": ("--samples-per-round=256",),
-    "script-large-passes": ("--samples-per-pass=2",),
+    "script-small-passes": ("--samples-per-pass=1",),
+    "script-large-passes": ("--samples-per-pass=4",),
 }
 """The script's set-ups, with their flags. A side of any other name is haloforge."""
 SCORED_SHARES = (0.6, 1.0)

@@ -1,5 +1,5 @@
 # A 1.5B model learns Rust from compiler and tests, on one GPU with 24 GB or more. Not run on a GPU yet.
-# The commands around it, for data, benchmark and control: docs/guides/training.md#pipelines
+# The commands around it, for data and benchmark: docs/guides/training.md#pipelines
 output_dir: models/rust
 
 raft:

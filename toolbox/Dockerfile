@@ -1,5 +1,5 @@
 # haloforge for AMD's Strix Halo (gfx1151): ROCm, PyTorch, vLLM, and the compilers that judge samples.
-# Built by toolbox/build.sh, which also gives the folder that is copied here. Versions: docs/reference/strix-halo.md.
+# Built by toolbox/build.sh, which also gives the folder that is copied here. Versions: docs/guides/strix-halo.md.
 # Not run on the hardware yet.
 
 # release: on vLLM's own image. own: on a vLLM that is installed or compiled here; toolbox/build.sh says when.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Build the container for Strix Halo, localhost/halo-forge:latest, with podman or docker.
 #   toolbox/build.sh [options of `podman build`, such as --build-arg VLLM=0.32.0]
-# ENGINE names the program (podman, docker); IMAGE another name for the image. docs/reference/strix-halo.md has the arguments.
+# ENGINE names the program (podman, docker); IMAGE another name for the image. docs/guides/strix-halo.md has the arguments.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -30,5 +30,5 @@ chosen=()
 [[ ! " ${chosen[*]} $* " =~ [\ =]WHEEL= ]] || chosen+=(--build-arg BASE=own)
 "$engine" build --tag "$image" --file toolbox/Dockerfile "${chosen[@]}" "$@" "$context"
 
-echo "build: made $image; docs/reference/strix-halo.md says how to start it. On Fedora:"
+echo "build: made $image; docs/guides/strix-halo.md says how to start it. On Fedora:"
 echo "  toolbox create --image $image haloforge && toolbox enter haloforge"

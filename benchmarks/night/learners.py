@@ -1,7 +1,7 @@
 """Learners whose true skill is known, the files that they learn from, and the machine that they run on.
 
 A model solves a task if its skill exceeds the task's difficulty plus some luck. The luck is such that two equally good
-models differ on 13% of the tasks, as in docs/results/learning.md. The curves are assumed: they show what the rules do,
+models differ on 13% of the tasks, as real checkpoints did. The curves are assumed: they show what the rules do,
 not what a real model does, and they cannot choose a learning rate.
 """
 

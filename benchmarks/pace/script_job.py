@@ -156,7 +156,7 @@ def main() -> None:
     parser.add_argument("--minutes", type=float, required=True)
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--samples-per-round", type=int, default=recipe.SAMPLES_PER_UPDATE)
-    parser.add_argument("--samples-per-pass", type=int, default=1, help="more make larger products, but need padding")
+    parser.add_argument("--samples-per-pass", type=int, default=2, help="more make larger products, but need padding")
     options = parser.parse_args()
 
     tasks = list(load_rows(options.tasks))

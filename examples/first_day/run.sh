@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# halo-forge's recipe for a Strix Halo, then the same with tests (docs/guides/first-day.md). Never run on a GPU.
+# halo-forge's recipe for a Strix Halo, then the same with tests (docs/guides/strix-halo.md). Never run on a GPU.
 #
 #   examples/first_day/run.sh
 #

@@ -64,7 +64,7 @@ class RaftBlock(Block):
     prompts_per_update: Positive | Literal["auto", "all"] = "auto"
     """Prompts in a rollout batch; training and a weight sync follow each batch. all: one update per cycle. auto: enough
     prompts for 128 samples, but at most a tenth of a cycle's and at least 16; on GPUs, enough to keep the engines busy.
-    In some runs auto means all (docs/guides/training.md#on-policy-updates)."""
+    In some runs auto means all (docs/concepts/raft.md#on-policy-updates)."""
     prompts_per_cycle: Positive | None = None
     """Spreads a large set of prompts over several cycles, in a random order; unset: each cycle has all of them."""
     min_prompts: Positive = recipe.MIN_PROMPTS
@@ -92,7 +92,7 @@ class RaftBlock(Block):
     objective: str = "raft"
     """raft: cross-entropy on the best samples. rloo, grpo: a policy gradient on all samples of the prompts whose
     rewards differ. A step then has the samples of `training.batch_size` prompts
-    (docs/concepts/objectives.md)."""
+    (docs/concepts/raft.md#objectives)."""
     clip_low: Share = 0.2
     """With rloo and grpo: the importance ratio is clipped below at 1 − clip_low, as in PPO."""
     clip_high: NotNegative = 0.28
@@ -201,7 +201,7 @@ class GenerationBlock(Block):
     """System prompt in front of every prompt; unset: only what the chat template has of its own."""
     project_form: ProjectForm = "auto"
     """Prompt format for a project's fill-in-the-middle spans and function bodies
-    (docs/reference/projects.md#how-a-model-is-asked)."""
+    (docs/guides/your-project.md#how-a-model-is-asked)."""
     tell_language: Literal["auto"] | bool = "auto"
     """Adds "Write the answer in C." to a run's prompts that do not name the language in which they must be answered.
     auto: unless the starting model was trained on prompts without it."""

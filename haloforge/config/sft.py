@@ -79,7 +79,7 @@ class SftGenerationBlock(Block):
     """System prompt in front of every prompt; unset: only what the chat template has of its own."""
     project_form: ProjectForm = "auto"
     """Prompt format for a project's fill-in-the-middle spans and function bodies
-    (docs/reference/projects.md#how-a-model-is-asked)."""
+    (docs/guides/your-project.md#how-a-model-is-asked)."""
 
 
 class SftPlacementBlock(Block):

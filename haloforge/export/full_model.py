@@ -22,7 +22,7 @@ log = logging.getLogger("haloforge")
 
 DISK_MARGIN = 1.05
 MAX_ROUNDING_LOSS = 0.05
-"""The share of the adapter's update that rounding may erase unreported (docs/results/serving.md#exported-models)."""
+"""The share of the adapter's update that rounding may erase unreported (docs/guides/export.md#export)."""
 
 
 def write_full_model(source: ExportSource, out: Path, dtype: str | None = None) -> Path:

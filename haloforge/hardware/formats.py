@@ -29,7 +29,7 @@ STRIX_HALO_VARIABLES = {
     "MIOPEN_FIND_MODE": "FAST",
     "ROCPROFILER_QUEUE_INTERPOSITION": "0",
 }
-"""Environment variables for engine and trainer; docs/reference/strix-halo.md has the reasons."""
+"""Environment variables for engine and trainer; docs/guides/strix-halo.md has the reasons."""
 STRIX_HALO_ATTENTION = "TRITON_ATTN"
 """On Strix Halo, the default backend uses a slow kernel for sliding windows, and head sizes other than 128."""
 BF16_CPU_FLAGS = {"avx512_bf16", "amx_bf16", "bf16"}

@@ -2,8 +2,8 @@
 
 Other code writes today's format, with `Format.stamp`, and reads only today's, through `Format.upgrade`, `read` or
 `migrate`. To change a format, write a step in that format's module and append it to the format's row below: the number
-rises by itself. Then raise it in docs/reference/formats.md, and add a small real sample of the format that you leave to
-tests/migrations/samples/.
+rises by itself. Then raise it in docs/reference/outputs.md#stored-formats, and add a small real sample of the format
+that you leave to tests/migrations/samples/.
 
 A step works on JSON and files, never on the classes of other packages, so it never has to change again.
 """

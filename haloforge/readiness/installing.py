@@ -379,7 +379,7 @@ def check_installation(profile: str, pins: Mapping[str, str], gpu: bool) -> None
         hint = (
             "`nvidia-smi` must list it, with driver 580 or newer"
             if profile == "cuda"
-            else "see docs/reference/strix-halo.md"
+            else "see docs/guides/strix-halo.md"
         )
         raise BadInput(
             f"all packages are installed, but no GPU answers: {reason}; {hint}. "

@@ -73,8 +73,9 @@ def test_links_between_pages_lead_somewhere():
             assert not anchor or anchor in anchors(file), f"{page.name} → {target}#{anchor}"
 
 
-def test_the_readme_leads_to_every_page():
-    linked = {(ROOT / target).resolve() for target, _ in LINK.findall((ROOT / "README.md").read_text())}
+def test_the_readme_or_the_index_leads_to_every_page():
+    starts = (ROOT / "README.md", ROOT / "docs/index.md")
+    linked = {(start.parent / target).resolve() for start in starts for target, _ in LINK.findall(start.read_text())}
     assert [page for page in PAGES[1:] if page not in linked and page.name != "SKILL.md"] == []
 
 
@@ -119,9 +120,9 @@ def anchors(page: Path) -> set[str]:
 
 
 RUNS = sorted({b.page for b in blocks() if b.mark == "runs"})
-CHECKED = ("docs/getting-started/quickstart.md", "docs/guides/fine-tuning.md")
+CHECKED = ("docs/getting-started/quickstart.md", "docs/guides/training.md")
 """The trainings of these pages also get a dry run as they stand."""
-LONG = (*CHECKED, *(f"docs/guides/{name}.md" for name in ("training", "evaluation", "data", "monitoring")))
+LONG = (*CHECKED, *(f"docs/guides/{name}.md" for name in ("evaluation", "data", "monitoring")))
 TRIED = {"haloforge verifiers list": "haloforge verifiers list --help"}
 """It tries every verifier, as tests/commands/test_verify.py does once."""
 PUBLIC_MODEL = "ibm-granite/granite-4.0-350m"

@@ -13,7 +13,8 @@ from tests.support.markdown import BLOCK
 from tests.support.paths import ROOT
 from tests.support.runtimes import serve_ollama
 
-PAGE = (ROOT / "docs/guides/functions-to-ollama.md").read_text()
+PAGE = (ROOT / "docs/guides/tools.md").read_text()
+MARK = "run by: tests/docs/test_functions_to_ollama.py"
 
 
 @pytest.mark.long
@@ -22,7 +23,7 @@ PAGE = (ROOT / "docs/guides/functions-to-ollama.md").read_text()
 def test_the_commands_train_a_model_that_calls_the_functions_in_ollama(tmp_path):
     environment = {name: value for name, value in os.environ.items() if name not in ("RAY_ADDRESS", "HF_HUB_OFFLINE")}
     environment["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    script = "".join(block["text"] for block in BLOCK.finditer(PAGE))
+    script = "".join(block["text"] for block in BLOCK.finditer(PAGE) if block["mark"] == MARK)
 
     with serve_ollama(tmp_path) as ollama:
         for text, smaller in {

@@ -107,6 +107,6 @@ def test_a_record_with_no_proper_number_is_damaged(tmp_path, number):
 
 
 def test_the_docs_list_every_format_with_its_number():
-    listed = re.findall(r"^\| (.+?) \| .+ \| (\d+) \|$", (ROOT / "docs/reference/formats.md").read_text(), re.M)
+    listed = re.findall(r"^\| (.+?) \| .+ \| (\d+) \|$", (ROOT / "docs/reference/outputs.md").read_text(), re.M)
     formats = [value for value in vars(migrations).values() if isinstance(value, Format)]
     assert {name: int(number) for name, number in listed} == {each.name: each.number for each in formats}

@@ -16,7 +16,7 @@ from tests.support.paths import ROOT
 
 DOCKERFILE = (ROOT / "toolbox/Dockerfile").read_text()
 ARGUMENTS = dict(reversed(re.findall(r'^ARG (\w+)="?([^"\n]*)', DOCKERFILE, re.M)))
-PAGE = (ROOT / "docs/reference/strix-halo.md").read_text()
+PAGE = (ROOT / "docs/guides/strix-halo.md").read_text()
 SCRIPTS = sorted(str(path) for folder in ("toolbox", "cluster") for path in (ROOT / folder).glob("*.sh"))
 
 

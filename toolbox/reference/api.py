@@ -73,7 +73,8 @@ HEAD = """\
 These keep working from one release to the next: the names on this page with their arguments, the
 [commands](cli.md) and their flags, the [settings](config.md), and the formats of [tasks](tasks.md) and
 [outputs](outputs.md). Messages may change, and a wrong result may be corrected; the changelog says when you must act.
-Apart from the [sandbox's calls](sandbox.md#calling-python-in-a-sandbox), all other Python names are internal.
+Apart from the [sandbox's calls](../concepts/sandbox.md#calling-python-in-a-sandbox), all other Python names are
+internal.
 
 Where this page gives only a summary, `help(NAME)` has the types and the whole description.
 """

@@ -4,7 +4,7 @@
         built = opened.run(["/usr/bin/gcc", "main.c"])
 
 The isolation level is established once per process, by running attacks (`level`). The kernel is shared, so there is
-no defence against kernel exploits. docs/reference/sandbox.md lists what each level guarantees.
+no defence against kernel exploits. docs/concepts/sandbox.md lists what each level guarantees.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Level "ns" provides: separate pid, mount and ipc namespaces, an isolated network, read-only toolchain folders, /work and
 /tmp of capped size, no home directory, none of the host's environment variables, seccomp, and the `Limits`. As root,
 the sample gets a user id that nothing else on the machine uses (user_ids.py); otherwise it gets a user namespace. There
-is no defence against kernel exploits. docs/reference/sandbox.md lists what the weaker levels lack.
+is no defence against kernel exploits. docs/concepts/sandbox.md lists what the weaker levels lack.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Training objectives: which samples of an update are trained on, with which weights, and by which loss.
 
 Each module here is a value of `raft.objective`, and defines its `Objective` under the name OBJECTIVE. So a new
-objective is one new file. docs/concepts/objectives.md has the formulas.
+objective is one new file. docs/concepts/raft.md#objectives has the formulas.
 """
 
 from __future__ import annotations

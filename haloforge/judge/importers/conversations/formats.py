@@ -21,7 +21,7 @@ from haloforge.judge.importers.sources.files import parse_structure
 from haloforge.judge.tasks.values import Row, shorten
 
 EXPECTED_FORMS = (
-    'expected "messages", "prompt" and "completion", or "text" (docs/guides/fine-tuning.md has all forms), or name '
+    'expected "messages", "prompt" and "completion", or "text" (docs/guides/training.md has all forms), or name '
     "your columns: --column prompt=NAME --column completion=NAME"
 )
 QUESTION_FIELDS_BY_ANSWER = {

@@ -54,7 +54,7 @@ def export(
     config: Annotated[
         str | None, typer.Option(help="`raft train` config to take the prompt settings from, if the model has no run")
     ] = None,
-    tasks: Annotated[int, typer.Option(min=1, help="evaluate on at most this many tasks")] = 100,
+    limit: Annotated[int, typer.Option(min=1, help="evaluate on at most this many tasks")] = 100,
     check: Annotated[bool, typer.Option("--check/--no-check", help="evaluate the exported model")] = True,
     llama_cpp: Annotated[
         str | None, typer.Option(help="for GGUF: folder of llama.cpp's source (default: download it)")
@@ -79,7 +79,7 @@ def export(
             quantize=quantize,
             dtype=dtype,
             prompts=prompts,
-            tasks=tasks,
+            limit=limit,
             check=check,
             llama_cpp=llama_cpp,
             config=resolve_settings(config, None, {"model.base": base, "verifier.python": python}),

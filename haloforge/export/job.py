@@ -50,7 +50,7 @@ def export_model(
     quantize: str | None = None,
     dtype: str | None = None,
     prompts: str | None = None,
-    tasks: int = 100,
+    limit: int = 100,
     check: bool = True,
     llama_cpp: str | None = None,
     config: RaftConfig | None = None,
@@ -62,7 +62,7 @@ def export_model(
 
     Args:
         model: a run folder, a model or adapter folder, or a hub id.
-        check: evaluate the export on at most `tasks` tasks: those in `prompts`, or else the run's held-out ones.
+        check: evaluate the export on at most `limit` tasks: those in `prompts`, or else the run's held-out ones.
         config: the prompt and verifier settings, if `model` is not a run folder.
         baseline: the solve rate on `prompts` before training, for choosing the smallest quantisation.
         deadline: do not try a further quantisation that would finish after this.
@@ -77,7 +77,7 @@ def export_model(
     if quantize and form != "gguf":
         raise BadInput("--quantize works only with --format gguf")
 
-    source = find_source(model, prompts, tasks if check else 0, config)
+    source = find_source(model, prompts, limit if check else 0, config)
     if source.validation is None:
         source = replace(source, baseline=baseline, greedy=reference)
     elif baseline is not None or reference is not None:

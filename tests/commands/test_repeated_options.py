@@ -27,6 +27,12 @@ def test_every_command_is_strict():
     assert [command.name for command in commands if not isinstance(command, StrictCommand)] == []
 
 
+def test_no_command_has_two_options_of_one_name():
+    for command in list_commands(typer.main.get_command(app)):
+        names = [name for parameter in command.params for name in parameter.opts]
+        assert len(names) == len(set(names)), command.name
+
+
 @pytest.mark.parametrize(
     ("words", "says"),
     [

@@ -208,7 +208,7 @@ def test_a_real_model_answers_alike_in_every_format(tmp_path, monkeypatch, home)
     model, rates = "HuggingFaceTB/SmolLM2-135M-Instruct", {}
     for form, quantize in (("merged", None), ("onnx", None), ("gguf", None), ("gguf", "q8_0")):
         out = f"{form}-{quantize}"
-        job.export_model(model, form, out, quantize=quantize, prompts="builtin:functions/heldout.jsonl", tasks=12)
+        job.export_model(model, form, out, quantize=quantize, prompts="builtin:functions/heldout.jsonl", limit=12)
         rates[out] = json.loads((tmp_path / out / "export.json").read_text())["greedy"]
     assert rates["onnx-None"] == rates["merged-None"] == pytest.approx(rates["gguf-None"], abs=0.1)
     assert rates["gguf-q8_0"] >= rates["merged-None"] - 0.25

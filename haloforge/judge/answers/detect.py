@@ -15,7 +15,7 @@ from haloforge.core.records import Task
 from haloforge.judge.answers.lexing import parse_python
 from haloforge.judge.kinds import get_kind
 from haloforge.judge.kinds.record import Layout
-from haloforge.judge.languages import LANGUAGES, list_family
+from haloforge.judge.languages import LANGUAGES
 
 _NAMES = {row.name: (row.name, *row.called.split()) for row in LANGUAGES.values()}
 
@@ -117,13 +117,6 @@ def detect_language(code: str) -> str | None:
     if scores["cpp"] >= _MIN_CPP_SCORE:
         return "cpp"
     return "c" if _C_HEADER.search(braced_text) else None
-
-
-def may_hold_code(text: str, language: str) -> bool:
-    """Whether `detect_language` might find this language in some part of the text. This is much quicker to tell."""
-    if language == "python":  # it is also recognised by its grammar alone
-        return True
-    return any(pattern.search(text) for name in list_family(language) for _, pattern in _MARKS.get(name, ()))
 
 
 def _is_python(code: str) -> bool:

@@ -7,13 +7,7 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from haloforge.core.records import Task
-from haloforge.judge.answers.detect import (
-    detect_language,
-    detect_tests_language,
-    may_hold_code,
-    parse_language,
-    parse_other_language,
-)
+from haloforge.judge.answers.detect import detect_language, detect_tests_language, parse_language, parse_other_language
 from haloforge.judge.answers.extract import extract_code
 from haloforge.judge.kinds import get_form
 from haloforge.judge.languages import LANGUAGES, get_title
@@ -27,6 +21,8 @@ _LANGUAGE_PATTERNS = {
     name: language.named_by.replace("CODE", _CODE_NOUN) for name, language in LANGUAGES.items() if language.named_by
 }
 """For each language, a pattern for the words that name it in a text."""
+_SIGN_OF_CODE = re.compile(r"```|~~~|^[ \t]*[#$]|[;:{})][ \t\r]*$", re.M)
+"""A text without any of these is prose, in which searching for code would be slow and find nothing."""
 
 
 def finish_prompt(
@@ -103,8 +99,7 @@ def names_language(text: str, language: str) -> bool:
     if family not in _LANGUAGE_PATTERNS or re.search(_LANGUAGE_PATTERNS[family], text):
         return True
 
-    has_fence = "```" in text or "~~~" in text
-    if not (has_fence or may_hold_code(text, language)):
+    if not _SIGN_OF_CODE.search(text):
         return False
 
     code = extract_code(text)

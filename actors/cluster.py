@@ -241,7 +241,7 @@ def _start_local(options: dict[str, Any]) -> Any:
                 ray_internals.announce_agent_ports(agent_ports),
                 ray_internals.start_dashboard_from(sockets.LOCAL_DASHBOARD_PORT),
                 ray_internals.prevent_usage_reports(),
-                contextlib.nullcontext() if options["log_to_driver"] else ray_internals.omit_log_monitor(),
+                contextlib.nullcontext() if is_debug_on() else ray_internals.omit_log_monitor(),
             ):
                 return ray.init(
                     **options, address="local", num_cpus=count_cpus(), include_dashboard=True, _temp_dir=session_folder

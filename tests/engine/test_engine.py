@@ -229,6 +229,7 @@ def test_drafts_change_no_sample(qwen, tmp_path, monkeypatch):
     finally:
         drafting.run(drafting.engine.close())
         drafting.runner.close()
+        qwen.run(qwen.engine.unload_adapter())
 
 
 async def sample_in_pieces(engine, request, budget):

@@ -39,7 +39,7 @@ def reward(file: str, environment: str) -> None:
 
     code_reward = make_code_reward(python=environment, cache=False)
     for rows in itertools.batched(load_rows(file), REWARD_BATCH):
-        columns = {name: [row[name] for row in rows] for name in rows[0]}
+        columns: dict[str, Any] = {name: [row[name] for row in rows] for name in rows[0]}
         print(code_reward(prompts=columns.pop("prompt"), completions=columns["reference"], **columns))
 
 

@@ -31,8 +31,10 @@ DRAFTS = {
     "model": "haloforge.engine.vllm_internals.cpu_drafts.Proposer",
     "num_speculative_tokens": MAX_DRAFT_TOKENS,
 }
+DRAFTED_TYPES = frozenset({"granite", "granitemoehybrid", "llama", "mistral", "qwen2", "qwen3"})
+"""Model types whose layers are plain attention. A wrong draft cannot be taken back out of a recurrent state."""
 MIN_DRAFTED_PARAMETERS = 50_000_000
-"""A smaller model's weights stay in the CPU's cache, so a thin batch wastes little."""
+"""Drafts were not measured on smaller models, such as the demo's."""
 START_LIMIT_VARIABLE = "VLLM_ENGINE_READY_TIMEOUT_S"
 """The start-up timeout in seconds. vLLM applies it only after the warm-up; `VllmEngine` includes the warm-up."""
 SOCKET_NAME_LENGTH = 1 + 36
@@ -131,7 +133,7 @@ def build_cpu_arguments(settings: EngineSettings) -> dict[str, Any]:
 
     kv_bytes_per_token = shape.count_kv_bytes(BYTES_PER_WEIGHT[settings.dtype])
     kv_cache_bytes = settings.kv_cache_memory_bytes or _compute_kv_cache_bytes(settings, kv_bytes_per_token)
-    arguments = {
+    arguments: dict[str, Any] = {
         # Chunked prefill would rewind the request's random generator, which is not possible on a CPU.
         "enable_chunked_prefill": False,
         "block_size": CPU_BLOCK_TOKENS,
@@ -150,10 +152,10 @@ def build_cpu_arguments(settings: EngineSettings) -> dict[str, Any]:
 
 def _gains_from_drafts(settings: EngineSettings, shape: ModelShape) -> bool:
     """Whether this engine on a CPU is of the kind on which drafts were measured to save time."""
-    # vLLM cannot take a wrong draft back out of a recurrent state here, nor ban an image's tokens beside drafts.
-    is_possible = not (shape.state_layers or settings.images)
-    is_measured = settings.dtype == "float32" and settings.workers == 1
-    return is_possible and is_measured and shape.weights >= MIN_DRAFTED_PARAMETERS
+    # Some of Granite's models have states or experts. Beside drafts, vLLM cannot ban an image's tokens.
+    is_plain = shape.model_type in DRAFTED_TYPES and not shape.state_layers and shape.experts == 1
+    is_measured = settings.dtype == "float32" and settings.workers == 1 and shape.weights >= MIN_DRAFTED_PARAMETERS
+    return is_plain and is_measured and not settings.images
 
 
 def _require_cpu_needs(settings: EngineSettings) -> None:

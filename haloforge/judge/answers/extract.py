@@ -1,6 +1,6 @@
 """Extracts the program from a model's answer, without judging its quality.
 
-docs/reference/extraction.md has the rules. In this order:
+docs/reference/extraction.md has the main rules. In this order:
 1. Thoughts, chat marks and other speakers' turns are removed (`turns`).
 2. Fences split the rest into blocks (`fences`); without any, the prose around the code is removed (`prose`).
 3. Of several blocks one is chosen as the program, and gets what it needs from the others (`joining`).

@@ -70,7 +70,9 @@ def list_doctest_answers() -> Iterator[Row]:
 
 
 def list_expected_calls() -> Iterator[Row]:
-    for row in read_study("functions/git_test"):
+    """Answer each request with its expected calls. Those that allow several values are no calls, and are left out."""
+    rows = [row for row in read_study("functions/git_test") if "$any_of" not in json.dumps(row)]
+    for row in rows:
         calls = [f"<tool_call>{json.dumps(call)}</tool_call>" for call in row["expected_calls"]]
         yield row | {"completion": "\n".join(calls) or "Which repository do you mean?"}
 
@@ -128,7 +130,7 @@ JOBS = {
     "verify-csharp": verify_public("multiple_gpt_csharp"),
     "verify-library": verify("library", lambda: list_references("library/furl_test"), 16, "--python {1}"),
     "verify-language": verify("jq", lambda: list_references("library/jq_test"), 16, f"--config {JQ_CONFIG}"),
-    "verify-calls": verify("calls", list_expected_calls, usual_size=16),
+    "verify-calls": verify("calls", list_expected_calls, usual_size=15),
     "reward-library": Job(16, "answers", reward),
     "mcp-verify": Job(16, "answers", verify_by_mcp),
     # Tasks

@@ -15,6 +15,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import replace_file
+from haloforge.core.progress import log_progress
 from haloforge.core.secrecy import hide_secrets
 from haloforge.page.document import render_document
 from haloforge.page.updates import make_update
@@ -26,7 +27,7 @@ TEXTS_PER_PART = 200
 def write_report(folders: Sequence[Path], file: Path) -> None:
     """Write the runs' page as one file. Raises BadInput if a run cannot be read or the file cannot be written."""
     runs = watch_runs(folders)
-    updates = [*_pack_updates(runs)]
+    updates = [*log_progress(_pack_updates(runs), "read", "parts of the run")]
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
         with replace_file(file) as out:
@@ -53,9 +54,9 @@ def _pack_updates(runs: Sequence[WatchedRun]) -> Iterator[str]:
 def _pack_texts(runs: Sequence[WatchedRun]) -> Iterator[str]:
     for run_number, run in enumerate(runs):
         for kind, index in run.indexes.items():
-            numbers = range(len(index.rows))
-            for part, start in enumerate(numbers[::TEXTS_PER_PART]):
-                texts = [index.read_texts(number) for number in numbers[start : start + TEXTS_PER_PART]]
+            numbers = log_progress(range(len(index.rows)), "wrote", "samples")
+            for part, part_numbers in enumerate(itertools.batched(numbers, TEXTS_PER_PART)):
+                texts = [index.read_texts(number) for number in part_numbers]
                 yield _pack(f"{kind}-{run_number}-{part}", texts)
 
 

@@ -559,6 +559,12 @@ def test_a_setting_without_effect_is_named_and_no_other(job, settings, caplog):
     assert re.findall(r"(\S+) has no effect", caplog.text) == [*settings][:1]
 
 
+def test_no_test_set_beside_a_named_validation_set_has_an_effect(caplog):
+    settings = {"evaluation.holdout": 0, "evaluation.prompts": {"validation": "held.jsonl"}}
+    raft.dry_run(schema.resolve(RaftConfig, [schema.ConfigLayer("typed", RAFT | settings)]))
+    assert "has no effect" not in caplog.text
+
+
 def test_a_benchmark_names_typed_settings_that_only_training_has(caplog):
     resolve_settings(None, ["lora.r=4", "generation.max_new_tokens=9"], {})
     assert re.findall(r"(\S+) has no effect", caplog.text) == ["lora.r"]

@@ -28,7 +28,7 @@ def warn_of_unused_settings(config: RaftConfig, prepared: PreparedRun) -> None:
     raft = config.raft
     evaluation = config.evaluation
     tasks = prepared.every_task
-    has_named_tests = evaluation.prompts and not prepared.split["test"]
+    has_named_tests = prepared.test_sets and not prepared.split["test"]
     has_advantages = find_objective(raft).has_advantages
     is_below_pass = raft.reward_threshold is not None and raft.reward_threshold < 1
     is_built_in = not is_custom(config.verifier.type)

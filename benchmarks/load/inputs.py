@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import json
-import os
 import random
 import subprocess
 import sys
@@ -13,6 +12,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from benchmarks.learning.studies import read_public_set
 from benchmarks.made_up_run import MadeUpRun
 from benchmarks.real_projects import fetch_project
 from haloforge.core.files import RowFile
@@ -30,8 +30,8 @@ class MadeUpData:
 
     def __init__(self, seed: int) -> None:
         self._rng = random.Random(seed)
-        self._words = [word for row in read_public("stdio_prompts") for word in row["prompt"].split()]
-        self._programs = [row["code"] for row in read_public("mbpp")]
+        self._words = [word for row in read_public_set("stdio_prompts") for word in row["prompt"].split()]
+        self._programs = [row["code"] for row in read_public_set("mbpp")]
 
     def make_task(self) -> Row:
         cases = [{"input": self._draw_numbers(6), "output": self._draw_numbers(1)} for _ in range(5)]
@@ -50,10 +50,6 @@ class MadeUpData:
 
     def _draw_numbers(self, count: int) -> str:
         return " ".join(str(self._rng.randrange(10**9)) for _ in range(count)) + "\n"
-
-
-def read_public(name: str) -> Iterable[Row]:
-    return RowFile(Path(os.environ["HALOFORGE_TEST_DATA"], f"{name}.jsonl")).read()
 
 
 def read_study(name: str) -> Iterable[Row]:

@@ -9,8 +9,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from benchmarks.load.inputs import Inputs, Row, read_public, read_study
+from benchmarks.learning.studies import read_public_set
+from benchmarks.load.inputs import Inputs, Row, read_study
 from benchmarks.task_sets import MODEL
+from haloforge.judge.kinds.calls.expectation import ANY_OF
 
 JQ_CONFIG = Path(__file__).parents[2] / "examples/own_language/jq.yaml"
 TEST_TASKS = 500
@@ -56,7 +58,7 @@ def verify(name: str, list_rows: Callable[[], Iterator[Row]], usual_size: int, f
 
 
 def verify_public(name: str) -> Job:
-    return verify(name, lambda: (row for row in read_public(name) if row["verdict"] == "pass"), usual_size=4)
+    return verify(name, lambda: (row for row in read_public_set(name) if row["verdict"] == "pass"), usual_size=4)
 
 
 def list_references(study: str) -> Iterator[Row]:
@@ -71,7 +73,7 @@ def list_doctest_answers() -> Iterator[Row]:
 
 def list_expected_calls() -> Iterator[Row]:
     """Answer each request with its expected calls. Those that allow several values are no calls, and are left out."""
-    rows = [row for row in read_study("functions/git_test") if "$any_of" not in json.dumps(row)]
+    rows = [row for row in read_study("functions/git_test") if ANY_OF not in json.dumps(row)]
     for row in rows:
         calls = [f"<tool_call>{json.dumps(call)}</tool_call>" for call in row["expected_calls"]]
         yield row | {"completion": "\n".join(calls) or "Which repository do you mean?"}
@@ -110,7 +112,7 @@ def reward(inputs: Inputs, size: int) -> str:
 
 
 def verify_by_mcp(inputs: Inputs, size: int) -> str:
-    return run_client("verify_by_mcp", inputs.write("mbpp", read_public("mbpp"), size))
+    return run_client("verify_by_mcp", inputs.write("mbpp", read_public_set("mbpp"), size))
 
 
 JOBS = {

@@ -37,7 +37,7 @@ _KEY_NAME = re.compile(
 """_LIKELY_NAME and _KEY_NAME match the snake-case name of a column, setting or variable. _KEY_NAME also matches
 harmless names such as `sort_key`, so it counts only for values of at least MIN_KEY_LENGTH characters."""
 _FORMS = re.compile(
-    r"(?=\S)(?:(?<!\w)|(?=[$-]))(?:"  # no form begins inside a word, and not trying there halves the time
+    r"(?=\S)(?:(?<!\w)|(?=[$-]))(?:"  # only $ or - can begin a form after a letter; skipping the rest halves the time
     r"\b(?:hf_|sk-|[sr]k_(?:live|test)_|whsec_|gh[opsur]_|github_pat_|glpat-|xox[abprs]-|gsk_|xai-|npm_|pypi-|AIza"
     r"|nvapi-|r8_|wandb_v1_|ya29\.)"
     r"(?=[\w-]{0,99}(?:\d|[A-Za-z]{11}))[\w-]{8,}|\bA[KS]IA[A-Z\d]{16}\b|\beyJ[\w-]{6,}\.[\w-]+\.[\w-]*"

@@ -44,8 +44,8 @@ class Course(NamedTuple):
 
 
 COURSES = {
-    "repairs": Course(Sizes(1000, 40, 100), minutes=6, target=0.4),
-    "library": Course(Sizes(376, 24, 80), minutes=8, target=0.1, packages=(LIBRARY,)),
+    "repairs": Course(Sizes(1000, 40, 100), minutes=4, target=0.4),
+    "library": Course(Sizes(376, 24, 80), minutes=5, target=0.1, packages=(LIBRARY,)),
 }
 SCRIPTS = {
     "script": (),
@@ -54,7 +54,7 @@ SCRIPTS = {
     "script-large-passes": ("--samples-per-pass=4",),
 }
 """The script's set-ups, with their flags. A side of any other name is haloforge."""
-SCORED_SHARES = (0.6, 1.0)
+SCORED_SHARES = (0.5, 0.75, 1.0)
 """The checkpoints nearest to these shares of the course's minutes are scored."""
 
 
@@ -136,10 +136,12 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--sides", nargs="+", default=["haloforge", "script"], help=f"also: {', '.join(SCRIPTS)}")
     parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
+    parser.add_argument("--slowness", type=float, default=1.0, help="a factor on the minutes, which suit a Zen 5 core")
     parser.add_argument("--no-scores", action="store_true", help="only train, such as one side on each core")
     options = parser.parse_args()
 
     course = COURSES[options.course]
+    course = course._replace(minutes=options.slowness * course.minutes)
     tasks = options.folder.resolve() / options.course
     write_parts(options.course, course.sizes, tasks)
     for seed in options.seeds:

@@ -350,7 +350,7 @@ def run_first_working(commands: Sequence[tuple[Installer, tuple[str, ...]]]) -> 
     reason = ""
     for tool, command in commands:
         if reason and tool.name == "pip":
-            print_message(f"{reason}: pip tries, which takes longer")
+            print_message(f"{reason}: trying another way with pip, which takes longer")
         process = subprocess.run(command, env=tool.environment, stdout=sys.stderr, stderr=subprocess.PIPE, text=True)
         if process.returncode == 0:
             return

@@ -2,7 +2,7 @@
 
     taskset -c 0 python -m benchmarks.bench_race {repairs,library} FOLDER [--sides …] [--seeds 0 1 2]
 
-Both train granite-4.0-350m in float32 with the same recipe: by RAFT on the repairs, and by SFT on the library's
+Both train granite-4.0-350m with the same recipe and number format: by RAFT on the repairs, and by SFT on the library's
 references. haloforge also validates, but has no test set and no general tasks, because the script has none.
 Checkpoints are scored afterwards on dev tasks that neither side sees. A repeated command goes on where it stopped.
 
@@ -71,7 +71,7 @@ def train(side: str, seed: int, course: Course, tasks: Path, folder: Path) -> No
         flags = [
             *(f"--model={MODEL}", f"--tasks={tasks}/train.jsonl", f"--set=seed={seed}", "--no-cache"),
             *(f"--set=evaluation.prompts.validation={tasks}/validation.jsonl", "--set=evaluation.holdout=0"),
-            *(f"--set=generation.kv_cache_gib={KV_CACHE_GIB}", "--set=generation.dtype=float32"),
+            f"--set=generation.kv_cache_gib={KV_CACHE_GIB}",
             *(f"--set=verifier.python_packages=[{','.join(course.packages)}]", *WITHOUT_GENERAL_TASKS),
         ]
         our_job.train(flags, folder, is_far_enough)
@@ -136,7 +136,7 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--sides", nargs="+", default=["haloforge", "script"], help=f"also: {', '.join(SCRIPTS)}")
     parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
-    parser.add_argument("--slowness", type=float, default=1.0, help="a factor on the minutes, which suit a Zen 5 core")
+    parser.add_argument("--slowness", type=float, default=1.0, help="a factor on the minutes, which suit a core with BF16")
     parser.add_argument("--no-scores", action="store_true", help="only train, such as one side on each core")
     options = parser.parse_args()
 

@@ -6,11 +6,12 @@ import os
 import random
 from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from benchmarks.learning import mbxp
 from benchmarks.learning.studies import read_public_set, run_command
 from haloforge.data.files import write_rows
+from haloforge.hardware.formats import choose_engine_dtype, detect_device
 from haloforge.judge.importers.foreign_rows import read_all_rows
 from haloforge.judge.tasks.values import Row
 
@@ -28,6 +29,11 @@ class Sizes(NamedTuple):
     train: int
     validation: int
     test: int
+
+
+def choose_dtype() -> Any:
+    """Return the number format that haloforge takes by default on this machine's CPU."""
+    return choose_engine_dtype("auto", detect_device(False))
 
 
 def write_parts(name: str, sizes: Sizes, folder: Path) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from statistics import fmean
 
-from benchmarks.task_sets import KV_CACHE_GIB
+from benchmarks.task_sets import KV_CACHE_GIB, choose_dtype
 from haloforge.config import RaftConfig
 from haloforge.core.cpus import count_cpus
 from haloforge.core.files import RowFile
@@ -49,7 +49,7 @@ def _read_rows(folder: Path) -> RolloutRows:
 async def _answer(model_dir: str, tasks: Mapping[str, Task], folders: Sequence[Path], config: RaftConfig) -> None:
     settings = EngineSettings(
         model_dir,
-        "float32",
+        choose_dtype(),
         threads=count_cpus(),
         lora_modules=GRANITE_MODULES,
         kv_cache_memory_bytes=KV_CACHE_GIB << 30,

@@ -20,7 +20,7 @@ from typing import Any
 import psutil
 
 from benchmarks.pace.timeline import Checkpoint, add_to_timeline
-from benchmarks.task_sets import KV_CACHE_GIB
+from benchmarks.task_sets import KV_CACHE_GIB, choose_dtype
 from haloforge.config import RaftConfig, recipe
 from haloforge.core.cpus import count_cpus
 from haloforge.engine.launch import build_engine_arguments, set_environment
@@ -47,7 +47,7 @@ class Learner:
         from trl import SFTConfig
 
         torch.manual_seed(seed)
-        base = AutoModelForCausalLM.from_pretrained(model_dir, dtype=torch.float32)
+        base = AutoModelForCausalLM.from_pretrained(model_dir, dtype=choose_dtype())
         lora = LoraConfig("CAUSAL_LM", r=OURS.lora.r, lora_alpha=OURS.lora.alpha, target_modules="all-linear")
         self.model: Any = get_peft_model(base, lora)
         self.tokenizer = AutoTokenizer.from_pretrained(model_dir)
@@ -63,7 +63,7 @@ class Learner:
             train_sampling_strategy="group_by_length",
             router_aux_loss_coef=0.0,  # TRL takes Granite 4 for a mixture of experts, and fails
             gradient_checkpointing=False,
-            bf16=False,
+            bf16=choose_dtype() == "bfloat16",
             use_cpu=True,
             seed=seed,
             save_strategy="no",
@@ -163,7 +163,7 @@ def main() -> None:
     random.Random(options.seed).shuffle(tasks)
     settings = EngineSettings(
         options.model_dir,
-        "float32",
+        choose_dtype(),
         max_num_seqs=options.samples_per_round,
         threads=count_cpus(),
         lora=False,

@@ -14,15 +14,13 @@ import os
 import subprocess
 import sys
 from collections.abc import Sequence
-from itertools import pairwise
 from pathlib import Path
 from statistics import fmean
-from typing import NamedTuple
 
 from benchmarks.learning.studies import Study, print_table, read_greedy_scores
 from benchmarks.machine import machine
 from benchmarks.pace import our_job
-from benchmarks.pace.timeline import Checkpoint, read_timeline
+from benchmarks.pace.timeline import Checkpoint, Point, find_arrival, read_timeline
 from benchmarks.task_sets import MODEL
 from haloforge.core.cpus import count_cpus
 from haloforge.processes.tuning import THREAD_WAITING, preload_jemalloc
@@ -35,27 +33,13 @@ OUR_SAMPLES = 1000
 VLLM_ON_CPU = {"VLLM_CPU_KVCACHE_SPACE": "1", "VLLM_CPU_OMP_THREADS_BIND": "nobind", "TORCHDYNAMO_DISABLE": "1"}
 
 
-class Point(NamedTuple):
-    checkpoint: Checkpoint
-    rate: float
-    """The share of the dev tasks that its greedy answers solve."""
-
-
-def find_arrival(curve: Sequence[Point]) -> float | None:
-    """Return the minutes to the first of two checkpoints in a row that reach the target. One alone may be luck."""
-    for first, second in pairwise(curve):
-        if min(first.rate, second.rate) >= TARGET:
-            return first.checkpoint.minutes
-    return None
-
-
 def describe_ratio(ours: Sequence[Point], theirs: Sequence[Point]) -> str:
-    our_minutes = find_arrival(ours)
+    our_minutes = find_arrival(ours, TARGET)
     if our_minutes is None:
         return f"haloforge has not reached {TARGET:.0%} twice in a row"
 
     # TRL's checkpoints lie far apart, so it is credited with all the time since its last one that fell short.
-    their_minutes = find_arrival(theirs)
+    their_minutes = find_arrival(theirs, TARGET)
     short = [point.checkpoint.minutes for point in theirs if point.rate < TARGET]
     bound = max((minutes for minutes in short if their_minutes is None or minutes < their_minutes), default=0.0)
 

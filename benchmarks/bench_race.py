@@ -17,17 +17,15 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
-from itertools import pairwise
+from collections.abc import Sequence
 from pathlib import Path
-from statistics import fmean
 from typing import NamedTuple
 
 from benchmarks.learning.studies import print_table
 from benchmarks.machine import machine
 from benchmarks.pace import our_job
 from benchmarks.pace.scoring import score_checkpoints
-from benchmarks.pace.timeline import Checkpoint, read_timeline
+from benchmarks.pace.timeline import Checkpoint, Point, find_arrival, read_timeline
 from benchmarks.task_sets import KV_CACHE_GIB, LIBRARY, MODEL, WITHOUT_GENERAL_TASKS, Sizes, write_parts
 from haloforge.benchmark.local import find_start_point
 from haloforge.config import RaftConfig
@@ -54,13 +52,6 @@ SCRIPTS = {
     "script-large-passes": ("--samples-per-pass=4",),
 }
 """The script's set-ups, with their flags. A side of any other name is haloforge."""
-SCORED_SHARES = (0.5, 0.75, 1.0)
-"""The checkpoints nearest to these shares of the course's minutes are scored."""
-
-
-class Point(NamedTuple):
-    minutes: float
-    rate: float
 
 
 def train(side: str, seed: int, course: Course, tasks: Path, folder: Path) -> None:
@@ -83,50 +74,23 @@ def train(side: str, seed: int, course: Course, tasks: Path, folder: Path) -> No
         subprocess.run([*command, *SCRIPTS[side]], env=os.environ | KEPT_MEMORY | preload_jemalloc(), check=True)
 
 
-def choose_checkpoints(folder: Path, course: Course) -> list[Checkpoint]:
-    timeline = read_timeline(folder)
-    return [
-        min(timeline, key=lambda checkpoint: abs(checkpoint.minutes - share * course.minutes))
-        for share in SCORED_SHARES
-    ]
-
-
-def find_arrival(curve: Sequence[Point], target: float) -> float | None:
-    """Return the minutes at which straight lines between the points first reach the target."""
-    for earlier, later in pairwise(curve):
-        if earlier.rate < target <= later.rate:
-            share = (target - earlier.rate) / (later.rate - earlier.rate)
-            return earlier.minutes + share * (later.minutes - earlier.minutes)
-    return None
-
-
-def average_curves(curves: Sequence[Sequence[Point]]) -> list[Point]:
-    return [
-        Point(fmean(point.minutes for point in points), fmean(point.rate for point in points))
-        for points in zip(*curves, strict=True)
-    ]
-
-
-def score(runs: Mapping[str, Sequence[Path]], course: Course, tasks: Path) -> dict[str, list[list[Point]]]:
-    """Return each side's curves. They begin with the base model's score, at the typed command."""
-    chosen = {folder: choose_checkpoints(folder, course) for folders in runs.values() for folder in folders}
-    adapters = [folder / checkpoint.name for folder, checkpoints in chosen.items() for checkpoint in checkpoints]
-    models = list(dict.fromkeys([tasks / "base", *adapters]))
-
+def score(runs: Sequence[Path], course: Course, tasks: Path) -> tuple[float, list[list[Point]]]:
+    """Return the base model's score, and each run's curve."""
+    adapters = [run / checkpoint.name for run in runs for checkpoint in read_timeline(run)]
     config = RaftConfig().with_values({"verifier.python_packages": list(course.packages)})
-    scoring = score_checkpoints(find_start_point(MODEL).base_dir, tasks / "test.jsonl", models, config)
-    rates = dict(zip(models, asyncio.run(scoring), strict=True))
+    model_dir = find_start_point(MODEL).base_dir
+    base_rate, *rates = asyncio.run(
+        score_checkpoints(model_dir, tasks / "test.jsonl", [tasks / "base", *adapters], config)
+    )
 
-    def make_curve(folder: Path) -> list[Point]:
-        points = [Point(checkpoint.minutes, rates[folder / checkpoint.name]) for checkpoint in chosen[folder]]
-        return [Point(0.0, rates[tasks / "base"]), *points]
-
-    return {side: list(map(make_curve, folders)) for side, folders in runs.items()}
+    rate_of = dict(zip(adapters, rates, strict=True))
+    curves = [[Point(saved, rate_of[run / saved.name]) for saved in read_timeline(run)] for run in runs]
+    return base_rate, curves
 
 
 def describe_curve(curve: Sequence[Point], target: float) -> list[str]:
     arrival = find_arrival(curve, target)
-    points = ", ".join(f"{point.rate:.0%} at {point.minutes:.1f}" for point in curve)
+    points = ", ".join(f"{point.rate:.0%} at {point.checkpoint.minutes:.1f}" for point in curve)
     return [points, "not reached" if arrival is None else f"{arrival:.1f}"]
 
 
@@ -150,13 +114,11 @@ def main() -> None:
     if options.no_scores:
         return
 
-    runs = {side: [tasks / f"{side}-{seed}" for seed in options.seeds] for side in options.sides}
-    rows = []
-    for side, curves in score(runs, course, tasks).items():
-        named_curves = dict(zip(map(str, options.seeds), curves, strict=True)) | {"mean": average_curves(curves)}
-        rows += [[side, seed, *describe_curve(curve, course.target)] for seed, curve in named_curves.items()]
-    print(machine())
-    print_table(["side", "seed", "dev tasks solved, at minutes", f"minutes to {course.target:.0%}"], rows)
+    runs = [tasks / f"{side}-{seed}" for side in options.sides for seed in options.seeds]
+    base_rate, curves = score(runs, course, tasks)
+    rows = [[run.name, *describe_curve(curve, course.target)] for run, curve in zip(runs, curves, strict=True)]
+    print(f"{machine()}\nthe base model solves {base_rate:.0%}")
+    print_table(["side and seed", "dev tasks solved, at minutes", f"minutes to {course.target:.0%}"], rows)
 
 
 if __name__ == "__main__":

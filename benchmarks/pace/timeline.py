@@ -1,10 +1,13 @@
-"""When each checkpoint of a training was saved, counted from the typed command."""
+"""When each checkpoint of a training was saved, counted from the typed command, and when it reached a score."""
 
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass
+from itertools import pairwise
 from pathlib import Path
+from typing import NamedTuple
 
 FILE_NAME = "timeline.jsonl"
 
@@ -27,3 +30,17 @@ def read_timeline(folder: Path) -> list[Checkpoint]:
 def add_to_timeline(folder: Path, checkpoint: Checkpoint) -> None:
     with (folder / FILE_NAME).open("a", encoding="utf-8") as file:
         file.write(json.dumps(asdict(checkpoint)) + "\n")
+
+
+class Point(NamedTuple):
+    checkpoint: Checkpoint
+    rate: float
+    """The share of the dev tasks that its greedy answers solve."""
+
+
+def find_arrival(curve: Sequence[Point], target: float) -> float | None:
+    """Return the minutes to the first of two checkpoints in a row that reach the target. One alone may be luck."""
+    for first, second in pairwise(curve):
+        if min(first.rate, second.rate) >= target:
+            return first.checkpoint.minutes
+    return None

@@ -2,8 +2,8 @@
 
 import pytest
 
-from benchmarks.bench_pace import Point, describe_ratio, find_arrival
-from benchmarks.pace.timeline import Checkpoint
+from benchmarks.bench_pace import TARGET, describe_ratio
+from benchmarks.pace.timeline import Checkpoint, Point, find_arrival
 
 
 def make_curve(*rates):
@@ -15,7 +15,7 @@ def make_curve(*rates):
     ("rates", "minutes"), [((0.45, 0.5), 10), ((0.5, 0.4, 0.46, 0.45), 30), ((0.3, 0.5), None), ((0.5,), None)]
 )
 def test_the_target_counts_once_two_checkpoints_in_a_row_reach_it(rates, minutes):
-    assert find_arrival(make_curve(*rates)) == minutes
+    assert find_arrival(make_curve(*rates), TARGET) == minutes
 
 
 @pytest.mark.parametrize(

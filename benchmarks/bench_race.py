@@ -100,7 +100,7 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--sides", nargs="+", default=["haloforge", "script"], help=f"also: {', '.join(SCRIPTS)}")
     parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
-    parser.add_argument("--slowness", type=float, default=1.0, help="a factor on the minutes; 2 without BF16")
+    parser.add_argument("--slowness", type=float, default=1.0, help="a factor on the minutes of training")
     parser.add_argument("--no-scores", action="store_true", help="only train, such as one side on each core")
     options = parser.parse_args()
 

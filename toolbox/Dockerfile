@@ -29,7 +29,8 @@ RUN apt-get update \
 ENV PATH=/opt/venv/bin:$PATH PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 PYTHONNOUSERSITE=1
 RUN python3.12 -m venv /opt/venv
 
-# A variant of vLLM's wheel that brings ROCm with it, such as rocm100 from 0.33.0 on; none: compile; empty: do nothing.
+# A variant of vLLM's wheel that brings ROCm with it; none: compile; empty: do nothing.
+# rocm100 is that of 0.33.0 and 0.34.0. Later releases are built for Python 3.14, which this stage lacks.
 ARG WHEEL=
 ARG WHEEL_VLLM=
 ARG WHEEL_INDEX=https://wheels.vllm.ai/rocm

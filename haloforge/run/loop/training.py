@@ -178,16 +178,9 @@ class Training:
         self.record_report(cycle.number)
 
         entry = self.folder.cycle(cycle.number)
-        if "loss_before" not in entry:
+        if not entry.get("optimizer_steps"):
             return
-        log.info(
-            "cycle %d: trained on %d samples, %d steps, loss %.4f → %.4f",
-            cycle.number,
-            entry["kept"],
-            entry["optimizer_steps"],
-            entry["loss_before"],
-            entry["loss_after"],
-        )
+        log.info("cycle %d: trained on %d samples, %d steps", cycle.number, entry["kept"], entry["optimizer_steps"])
         if not self.config.raft.update_size:  # small updates adjust their batches all the time
             for notice in entry["notices"]:
                 log.info("cycle %d: %s", cycle.number, notice)

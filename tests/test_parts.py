@@ -85,6 +85,7 @@ def test_the_scheduled_workflow_runs_every_part():
     assert sorted(workflow["jobs"]["part"]["strategy"]["matrix"]["part"]) == sorted(PARTS)
 
 
+@pytest.mark.long
 def test_a_part_names_its_skips_and_fails_if_it_has_nothing_else(tmp_path, monkeypatch):
     monkeypatch.setitem(PARTS, "small", (str(tmp_path),))
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")

@@ -122,6 +122,7 @@ def test_when_a_node_is_gone_the_verifiers_of_the_others_go_on(cluster, monkeypa
     asyncio.run(play())
 
 
+@pytest.mark.long
 def test_a_users_verifier_class_runs_on_the_nodes_as_a_stage_of_a_chain(cluster):
     stages = [{"type": "execution"}, {"class": "my_stage:NoScanf"}]
 
@@ -156,6 +157,7 @@ def test_a_reward_function_scores_on_a_node_that_lacks_its_files(cluster, tmp_pa
     asyncio.run(play())
 
 
+@pytest.mark.long
 def test_a_fault_of_ours_is_tried_again_and_then_told_as_ours(cluster):
     async def play() -> None:
         pool = VerifierPool([cluster.nodes[0]], "gcc", {})
@@ -169,6 +171,7 @@ def test_a_fault_of_ours_is_tried_again_and_then_told_as_ours(cluster):
     asyncio.run(play())
 
 
+@pytest.mark.long
 def test_an_error_inside_an_actor_arrives_as_ours_named_by_actor_and_node(cluster, tmp_path):
     """A base that breaks after it was checked: the trainer's BadInput, one line long, with exit code 2."""
     settings = TrainerSettings(model_dir=str(tmp_path / "gone"))
@@ -185,6 +188,7 @@ def test_an_error_inside_an_actor_arrives_as_ours_named_by_actor_and_node(cluste
     asyncio.run(play())
 
 
+@pytest.mark.long
 def test_an_error_that_nobody_foresaw_names_its_actor_too_and_stops_the_run(cluster):
     class Odd:
         def go(self) -> None:

@@ -67,6 +67,7 @@ def test_keywords_override_a_config_in_each_of_its_forms(sent):
         assert (found.output_dir, found.training.learning_rate) == ("out", 1e-4)
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("function", "status", "reward"),
     [
@@ -125,6 +126,7 @@ def test_a_changed_function_is_another_verifier_and_the_same_one_in_another_cell
     assert len(set(map(name, changed))) == 4
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     "cell",
     [

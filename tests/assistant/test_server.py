@@ -137,6 +137,7 @@ def test_solved_tasks_are_collected_once_and_without_their_answers(call, project
     assert "2 * n" not in file.read_text()
 
 
+@pytest.mark.few(6)
 @pytest.mark.parametrize(
     ("tool", "arguments", "words"),
     [

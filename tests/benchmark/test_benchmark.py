@@ -139,6 +139,7 @@ def test_an_output_that_cannot_be_written_is_refused_before_any_verdict(tmp_path
         job.judge_answers(benchmark, job.collect_references(tasks), "reference")
 
 
+@pytest.mark.long
 def test_a_reward_function_is_measured_by_its_mean(tmp_path):
     (tmp_path / "rewards.py").write_text("def is_short(completions):\n    return [-len(c) for c in completions]\n")
     (tmp_path / "tasks.jsonl").write_text(json.dumps({"id": "a", "prompt": "Say it."}) + "\n")
@@ -152,6 +153,7 @@ def test_a_reward_function_is_measured_by_its_mean(tmp_path):
     assert (result["mean_reward"], result["pass_rate"]) == (-3.5, None)
 
 
+@pytest.mark.long
 def test_answers_are_judged_without_a_model(tmp_path):
     row = {
         "task_id": "HumanEval/0", "prompt": 'def add(a, b):\n    """Adds."""\n', "entry_point": "add",

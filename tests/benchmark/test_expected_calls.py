@@ -56,6 +56,7 @@ def measure(service, rows, *options, exit_code=0):
     return " ".join(done.output.split()) if exit_code else json.loads(Path("out/result.json").read_text())
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("tools", ["mcp.json", "schemas.json", "tickets.py"])
 def test_expected_calls_are_judged_by_the_schemas_defaults_and_nothing_runs(service, tools):
     arguments = {"properties": {"number": {"type": "integer"}, "reason": {"type": "string", "default": "done"}}}
@@ -84,6 +85,7 @@ def test_a_served_result_knows_the_schemas_of_its_tasks_as_a_local_one_does(serv
     assert offered["problems"]["call"]["tests"] == own["problems"]["call"]["tests"]
 
 
+@pytest.mark.long
 def test_other_tasks_run_only_harmless_tools_and_store_no_key(service):
     rows = [{"prompt": "What is ticket 7 about?", "answer": "17"}]
     assert "not marked as read-only: close_ticket." in measure(service, rows, "--tools=mcp.json", exit_code=2)
@@ -99,6 +101,7 @@ def test_other_tasks_run_only_harmless_tools_and_store_no_key(service):
     assert not [file for file in Path("out").rglob("*") if file.is_file() and KEY.encode() in file.read_bytes()]
 
 
+@pytest.mark.long
 def test_a_slow_a_wrong_and_a_fatal_call_fail_alone():
     async def call_all(tools):
         session = tools.open(Task("", ""))

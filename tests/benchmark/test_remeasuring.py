@@ -64,7 +64,7 @@ def score(service, *options):
     return result["greedy"], requests
 
 
-@pytest.mark.few(1)
+@pytest.mark.long
 @pytest.mark.parametrize("key", ["created", "digest", "root"])
 def test_a_model_that_the_server_describes_otherwise_is_measured_again_and_nothing_is_lost(service, key):
     list_model(service, lambda: {"created": 1, key: 5})
@@ -79,7 +79,7 @@ def test_a_model_that_the_server_describes_otherwise_is_measured_again_and_nothi
     assert json.loads(Path("result.samples/earlier_rewards/1/result.json").read_text())["greedy"] == 1
 
 
-@pytest.mark.few(1)
+@pytest.mark.long
 @pytest.mark.parametrize("has_clock", [True, False])
 def test_a_model_that_the_server_does_not_identify_is_recognised_by_its_answers(service, has_clock):
     clock = itertools.count(1)
@@ -96,6 +96,7 @@ def test_a_model_that_the_server_does_not_identify_is_recognised_by_its_answers(
     assert score(service)[0] == 0.75
 
 
+@pytest.mark.long
 def test_only_the_tasks_whose_prompts_have_changed_are_asked_again(service):
     measure(service)
     write_tasks("ABCD", answer="18")
@@ -130,6 +131,7 @@ def test_episodes_are_played_again_after_an_edit_of_a_tool_or_its_data_and_diffe
     assert list_differing_settings(plain, with_tools) == ["tools", "judge"]
 
 
+@pytest.mark.long
 def test_results_whose_reward_has_read_other_data_are_not_compared(service):
     Path("graded.py").write_text("def reward(completion):\n    return float(open('score.txt').read())\n")
     results = []

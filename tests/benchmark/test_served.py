@@ -90,7 +90,7 @@ def test_a_result_has_its_costs_and_the_same_command_asks_only_for_what_is_missi
     assert len(list_asked(service)) == 9
 
 
-@pytest.mark.few(2)
+@pytest.mark.long
 @pytest.mark.parametrize(
     "failure",
     [500, make_completion(None, None, 0), make_completion("def", "error"), make_completion("def", "length", 9)],
@@ -105,6 +105,7 @@ def test_a_servers_failure_is_in_no_figure_and_is_asked_again(service, tasks, fa
     assert (result["tasks"], "unanswered" in result, len(list_asked(service))) == (3, False, 1)
 
 
+@pytest.mark.long
 def test_a_server_that_fails_ends_the_command_and_no_key_is_written_anywhere(service, tasks, monkeypatch, caplog):
     monkeypatch.setenv("HALOFORGE_API_KEY", "sk-secret-key")
     said = "for sk-secret-key and secret-query"
@@ -125,6 +126,7 @@ def test_half_a_character_in_a_reply_is_no_reason_to_stop(service, tasks):
     assert run(service.url, tasks, "--limit=1")[0]["greedy"] == 1
 
 
+@pytest.mark.long
 def test_a_chat_gets_room_unless_a_limit_is_set(service, tasks):
     def think(request):
         limit = request["max_tokens"]
@@ -141,7 +143,7 @@ def test_a_chat_gets_room_unless_a_limit_is_set(service, tasks):
     assert "3 answers were cut off while the model was thinking" in printed
 
 
-@pytest.mark.few(2)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("reply", "cause"),
     [
@@ -173,6 +175,7 @@ def test_a_limit_that_the_server_names_is_used_and_recorded(service, tasks):
     assert run(service.url, tasks)[0]["settings"]["servers_limit"] == service.asked[-1]["max_tokens"] == 1000
 
 
+@pytest.mark.long
 def test_a_result_records_who_answered_that_it_thought_and_all_tokens(service, tasks):
     def answer(request):
         reply = make_completion(solve(request))
@@ -192,6 +195,7 @@ def test_a_result_records_who_answered_that_it_thought_and_all_tokens(service, t
     assert [asked["reasoning_effort"] for asked in list_asked(service)] == ["none"] * 3 + ["low"] * 3
 
 
+@pytest.mark.long
 def test_several_models_end_in_a_ranking_although_one_fails(service, tasks):
     answers = {
         "a/weak": lambda request: solve(request, square="0"),
@@ -230,6 +234,7 @@ def test_gaps_go_by_chat_unless_the_result_began_otherwise_and_the_warning_mends
     assert "Warning" not in CliRunner().invoke(app, compare).output
 
 
+@pytest.mark.long
 def test_a_spreadsheet_of_questions_is_a_benchmark_with_a_lenient_score(service, tmp_path):
     (sheet := tmp_path / "questions.csv").write_text(
         "Who lives in oslo?,SELECT name FROM customers WHERE city = 'Oslo'"
@@ -272,6 +277,7 @@ def test_bad_flags_are_refused_before_any_request(tasks, words):
     assert CliRunner().invoke(app, ["benchmark", "run", "--model=m", f"--prompts={tasks}", *words]).exit_code == 2
 
 
+@pytest.mark.long
 def test_eval_needs_no_heavy_package_and_lets_a_base_model_continue_the_code(service, tmp_path):
     row = {"task_id": "HumanEval/0", "prompt": "def f(n):\n", "canonical_solution": "    return 1\n"}
     row |= {"entry_point": "f", "test": "def check(candidate):\n    assert candidate(0) == 1\n"}
@@ -325,6 +331,7 @@ class Page(HTMLParser):
         self.text += data
 
 
+@pytest.mark.long
 def test_compare_writes_a_page_with_intervals_and_the_tasks_that_differ(service, tasks):
     service.answer = lambda request: solve(request, square="'</pre><script>'", negate="0")
     run(service.url, tasks, name="<img src=x>")
@@ -419,6 +426,7 @@ def test_an_edited_reward_scores_the_stored_answers_again_and_is_not_compared_wi
         compare_results(*results)
 
 
+@pytest.mark.long
 def test_a_model_does_not_gain_by_losing_only_its_worst_scores(service, tasks):
     reward = tasks.with_name("penalty.py")
     reward.write_text(

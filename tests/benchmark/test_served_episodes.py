@@ -131,7 +131,7 @@ def test_results_and_failures_go_back_as_messages_and_are_counted(service):
     assert Path("r.samples/requests.jsonl").read_text() != stored
 
 
-@pytest.mark.few(2)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "score"),
     [
@@ -216,6 +216,7 @@ class Parcel(BaseModel):
     weight_kg: int
 
 
+@pytest.mark.long
 def test_python_takes_a_function_whose_hints_name_a_class(service):
     def weigh(parcel: Parcel) -> int:
         """Weigh a parcel."""

@@ -17,6 +17,7 @@ def _no_data(monkeypatch):
     monkeypatch.delenv("HALOFORGE_TEST_DATA", raising=False)
 
 
+@pytest.mark.long
 def test_a_small_run_times_each_kind_of_tests_split_and_in_one_process(monkeypatch, capsys):
     monkeypatch.setattr(sys, "argv", ["bench_python", "--ours", "--no-pool", "--rounds", "1"])
     bench_python.main()
@@ -44,6 +45,7 @@ def test_what_is_compared_elsewhere_is_what_the_check_calls():
     assert (inputs, expected) == ([([3, 1],)], [None])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("checker", ["LiveCodeBench-style", "exit status"])
 def test_the_checkers_that_are_written_here_tell_right_from_wrong(checker):
     (answer,) = human_eval(1)

@@ -275,7 +275,7 @@ WITH_RAY = ("more threads than there are", "a node that is not there", "two GPUs
 """A cluster is started for each of them, as for the GPU that is not there."""
 
 
-@pytest.mark.few(10)
+@pytest.mark.few(2)
 @pytest.mark.parametrize("case", [pytest.param(c, marks=[pytest.mark.long] * (c in WITH_RAY)) for c in TABLE])
 def test_bad_input_is_refused_by_name(folder, case):
     arguments, named = TABLE[case]
@@ -354,7 +354,7 @@ VERIFY: dict[str, tuple[list[str], list[str]]] = {
 }
 
 
-@pytest.mark.few(8)
+@pytest.mark.few(2)
 @pytest.mark.parametrize("case", VERIFY)
 def test_bad_input_of_verify_is_refused_by_name_before_any_work(folder, case):
     arguments, named = VERIFY[case]
@@ -435,7 +435,7 @@ def in_small_mount(folder: Path, options: str) -> subprocess.CompletedProcess[st
     )
 
 
-@pytest.mark.few(1)
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a small file system, which needs root")
 @pytest.mark.parametrize(("options", "why"), [("size=1m", "No space left"), ("ro", "Read-only file system")])
 def test_an_output_folder_that_is_full_or_read_only_is_refused(folder, options, why):
@@ -493,6 +493,7 @@ runpy.run_module(module, run_name="__main__", alter_sys=False)
 """
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("command", "said"),
     [

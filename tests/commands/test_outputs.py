@@ -135,6 +135,7 @@ def test_a_foreign_file_under_a_name_that_the_command_writes_is_refused_and_left
         assert read_tree(place) == before, name
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     "line",
     [

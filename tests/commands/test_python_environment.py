@@ -24,6 +24,7 @@ def place(tmp_path, home, monkeypatch):
     Path("checks.py").write_text(BAND["tests"])
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(
     ("command", "words"),
     [

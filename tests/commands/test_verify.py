@@ -117,7 +117,7 @@ def test_without_an_output_rows_are_on_standard_output_and_the_rest_on_standard_
     assert verify("in.jsonl", "--quiet") == (out.replace('"cached": false', '"cached": true'), "")
 
 
-@pytest.mark.few(2)
+@pytest.mark.few(1)
 @pytest.mark.parametrize(
     ("command", "out", "reason"),
     [
@@ -136,6 +136,7 @@ def test_an_output_that_takes_nothing_is_one_line_and_an_exit_code(place, comman
     assert errors == [f"haloforge: error: {reason}"]
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("closed", ["2>/dev/full", "2>&-"])
 def test_without_a_standard_error_the_rows_are_the_same(place, closed):
     write("in.jsonl", ROWS_IN[:1])
@@ -167,6 +168,7 @@ def test_ctrl_c_while_the_commands_are_loaded_is_one_line():
     assert (process.communicate()[1], process.returncode) == ("haloforge: interrupted\n", 130)
 
 
+@pytest.mark.long
 def test_rows_that_name_tasks_which_nobody_gave_are_not_green(place):
     rows = [{"task_id": "double", "completion": f"```c\n{GOOD}```"}, {"prompt_id": "x", "completion": GOOD}]
     write("in.jsonl", rows)
@@ -204,7 +206,7 @@ def test_the_same_command_again_verifies_only_what_is_missing(place):
     assert Path("out.jsonl").read_bytes() == before
 
 
-@pytest.mark.few(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("how", "code"),
     [(signal.SIGKILL, -9), (signal.SIGINT, 130), pytest.param(signal.SIGTERM, 143, marks=pytest.mark.long)],
@@ -237,6 +239,7 @@ def below(pid: int) -> set[int]:
     return found
 
 
+@pytest.mark.long
 def test_what_decides_a_verdict_decides_whether_an_output_is_gone_on_with(place):
     verify("--input", "in.jsonl", "--output", "out.jsonl", code=1)
     before = Path("out.jsonl").read_bytes()
@@ -261,6 +264,7 @@ class Guess(GCCVerifier):  # it inherits a fingerprint, which is what lets built
 """
 
 
+@pytest.mark.long
 def test_a_users_verifier_shares_no_verdict_between_rows_or_with_a_changed_file(place):
     Path("reward.py").write_text(GUESS)
     row = {"prompt": "Guess.", "completion": "1", "tests_kind": "compile_only"}
@@ -325,6 +329,7 @@ def test_completions_are_joined_with_the_tasks_that_they_name(place):
     assert {row["id"]: row["status"] for row in read("out.jsonl")} == {"double#0": "passed", "double#1": "wrong_answer"}
 
 
+@pytest.mark.long
 def test_bad_rows_may_be_unknown_instead_of_the_end(place):
     rows = [
         *ROWS_IN[:1],
@@ -349,6 +354,7 @@ def test_bad_rows_may_be_unknown_instead_of_the_end(place):
     assert "6 were in the output file already, 0 in" in out
 
 
+@pytest.mark.long
 def test_the_mean_reward_includes_the_verdicts_from_before_a_resume(place):
     Path("reward.py").write_text("def length(completions):\n    return [len(text) / 10 for text in completions]\n")
     write("in.jsonl", [{"id": text, "prompt": f"Say {text}.", "completion": text} for text in ("ab", "cdef")])
@@ -385,6 +391,7 @@ def test_one_source_file_gets_a_verdict_in_words_in_the_language_of_its_suffix(p
     assert "runtime_error" in out
 
 
+@pytest.mark.long
 def test_nothing_that_a_program_or_a_compiler_says_reaches_the_terminal_as_more_than_text(place):
     loud = '#error "[bold red]x[/bold red] \x1b]0;owned\x07 \x1b[31m \x9b31m"\n'
     Path("loud.c").write_text(loud)
@@ -396,6 +403,7 @@ def test_nothing_that_a_program_or_a_compiler_says_reaches_the_terminal_as_more_
     assert "".join(format_verdict("\x1b[31m", VerifyResult(False, 0.0, "\x07\x9b", "a\x1b[2Jb"))).isprintable()
 
 
+@pytest.mark.long
 def test_in_a_terminal_there_is_a_bar(place):
     write("in.jsonl", [{**ROWS_IN[0], "code": f"// {n}\n{GOOD}", "id": n} for n in range(12)])
     master, slave = pty.openpty()
@@ -416,6 +424,7 @@ def test_in_a_terminal_there_is_a_bar(place):
     assert b"drawn" not in seen
 
 
+@pytest.mark.long
 def test_verdicts_of_another_command_are_taken_from_the_cache_unless_it_is_refused(place):
     def cached(name: str, *more: str) -> list[bool]:
         verify("--input", "in.jsonl", "--output", name, *more, code=1)
@@ -597,6 +606,7 @@ def test_a_self_test_that_fails_is_told_and_an_absent_tool_is_not_a_failure(monk
     assert lines[-1].split() == ["no", "x"]
 
 
+@pytest.mark.long
 def test_a_self_test_that_fails_is_exit_code_1(place):
     code = (
         "from haloforge.judge.verifiers import registry, self_test\n"

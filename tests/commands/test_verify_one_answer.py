@@ -55,7 +55,7 @@ def verify(place: Path, *arguments: str) -> tuple[int, str, str]:
     return done.returncode, done.stdout, done.stderr
 
 
-@pytest.mark.few(4)
+@pytest.mark.few(1)
 @pytest.mark.parametrize(
     ("arguments", "status", "said"),
     [
@@ -96,7 +96,7 @@ def test_an_answer_that_nothing_checks_is_told_how_to_check_it(place):
     assert "no test was run" not in verify(place, "double.c", "--args", "check_only=true")[1]
 
 
-@pytest.mark.few(5)
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [

@@ -30,6 +30,7 @@ def test_a_number_in_yaml_1_2_form_is_a_number(tmp_path):
     assert config.load(SftConfig, yaml(tmp_path, "training: {learning_rate: 2e-4}\n")).training.learning_rate == 0.0002
 
 
+@pytest.mark.few(8)
 @pytest.mark.parametrize(
     ("text", "named"),
     [
@@ -219,6 +220,7 @@ def run(*arguments, **variables):
     return subprocess.run(command, capture_output=True, text=True, env={**os.environ, **variables})
 
 
+@pytest.mark.long
 def test_config_show_has_what_a_run_would_take_from_the_environment_and_its_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     around = {"LLAMA_MODEL": "models/mine", "LLAMA_MAX_BATCH_SIZE": "3", "HALOFORGE_HOME": str(tmp_path)}
@@ -234,6 +236,7 @@ def test_config_show_has_what_a_run_would_take_from_the_environment_and_its_fold
     assert 'model.name: "begun"' in shown
 
 
+@pytest.mark.long
 def test_config_show_validate_and_schema_answer(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)  # the checkout may have a runs/demo, whose values would be shown
     shown = run("config", "show", "--config", "demo.yaml", "--set", "seed=9")

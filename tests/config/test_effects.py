@@ -550,6 +550,7 @@ IDLE = [
 """Settings of which the first has no effect beside the others."""
 
 
+@pytest.mark.few(14)
 @pytest.mark.parametrize(("job", "settings"), IDLE, ids=[next(iter(settings)) for _, settings in IDLE])
 def test_a_setting_without_effect_is_named_and_no_other(job, settings, caplog):
     if settings.get("method") == "qlora":

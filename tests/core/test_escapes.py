@@ -71,6 +71,7 @@ def test_the_file_of_a_list_of_rows_keeps_the_name_by_which_stored_runs_know_it(
     assert settings.values["data.train_file"].endswith("tasks-77321cd356a4.jsonl")
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(("encoding", "spelling"), [("utf-8", "北京"), ("latin-1", "\\u5317\\u4eac")])
 def test_printed_verdicts_are_valid_json_under_any_encoding(tmp_path, encoding, spelling):
     rows = tmp_path / "rows.jsonl"

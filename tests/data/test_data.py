@@ -141,6 +141,7 @@ def test_every_set_is_read_through_the_hubs_protocol_and_from_a_local_copy(data,
     assert HumanEvalPlusLoader(input=str(tmp_path / "humaneval_plus")).load()[0].id == "HumanEval/0"
 
 
+@pytest.mark.long
 def test_only_what_is_needed_is_fetched_and_fetched_once(data, tmp_path):
     rows = [{"task_id": number, **MBPP, "text": f"Write function {number}."} for number in range(4)]
     files = {f"full/train-{number}.parquet": as_file("x.parquet", *rows[2 * number :][:2]) for number in range(2)}
@@ -295,6 +296,7 @@ def test_mbpps_own_file_is_split_by_its_numbers(data, tmp_path):
         assert [task.id for task in read_prompts(tmp_path / "out.jsonl")] == ids
 
 
+@pytest.mark.long
 def test_weak_tests_are_found_by_wrong_answers_that_they_accept(tmp_path):
     even = "def even(n):\n    return n % 2 == 0\n"
     double = {"prompt": "d", "reference": "print(2 * int(input()))", "language": "python"}

@@ -138,6 +138,7 @@ def test_the_right_answers_of_mathvista_are_a_letter_or_a_value(tmp_path, change
     assert task.solution.answers == answers
 
 
+@pytest.mark.long
 def test_a_prepared_set_and_its_pictures_can_be_moved(haloforge, tmp_path):
     path, row, *_ = ROWS["textvqa"]
     rows = [row, {**row, "question_id": 2, "question": "who?"}, {**row, "question_id": 3, "image": picture("blue")}]
@@ -157,6 +158,7 @@ def test_a_prepared_set_and_its_pictures_can_be_moved(haloforge, tmp_path):
     assert "images: 3" in haloforge("data", "stats", "b/set.jsonl")
 
 
+@pytest.mark.long
 def test_rows_of_a_set_that_cannot_be_used_are_named(haloforge, tmp_path):
     bad = [
         {**DOC_VQA, "questionId": 1, "image": {"bytes": b"no image", "path": None}},
@@ -266,6 +268,7 @@ def test_a_hub_id_with_a_split_is_told_its_spelling():
         load_image_tasks("lab/pictures", "test")
 
 
+@pytest.mark.long
 def test_vlm_refuses_to_train_on_what_is_measured_with(haloforge):
     assert "mathvista    evaluation only" in haloforge("vlm", "datasets")
     assert "humaneval" not in haloforge("vlm", "datasets")

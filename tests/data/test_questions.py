@@ -27,6 +27,7 @@ def convert(tmp_path, home):
     return convert
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     "header", ["Question,Query", "query,SQL", "Frage,Antwort", "prompt,answer,author", "", "Title"]
 )
@@ -36,6 +37,7 @@ def test_question_and_query_are_found_under_any_heading_or_none(convert, header,
     assert convert(f"{header}\n{row}\n{row}\n") == [(question, NAMES)]
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize(
     ("text", "task"),
     [

@@ -83,6 +83,7 @@ def test_the_sets_are_as_large_as_promised_and_half_of_each_sets_kinds_have_the_
         assert 2 * len(group & mistaken) == len(group)
 
 
+@pytest.mark.few(1)
 @LANGUAGES
 def test_no_held_out_prompt_occurs_in_the_corpus_or_among_rafts_prompts(language):
     _, texts = full_texts(language)
@@ -162,6 +163,7 @@ def test_in_the_sandbox_the_right_programs_pass_and_mistaken_flawed_and_constant
     assert not statuses["timeout"]
 
 
+@pytest.mark.long
 def test_in_two_boxes_the_right_functions_pass_and_mistaken_flawed_and_constant_ones_fail():
     codes, tasks, wanted = zip(*programs(PYTHON, random.Random(1)), strict=True)
     verifier = get_verifier("asserts")

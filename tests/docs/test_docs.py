@@ -131,6 +131,7 @@ SOLVABLE = {"--model model --tasks tasks.jsonl": "--model model --tasks prompts.
 TRAIN = re.compile(r"haloforge (?P<kind>raft|sft) train(?:[^\n]*\\\n)*[^\n]*")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("page", [page for page in RUNS if page not in LONG])
 def test_the_commands_of_a_page_that_needs_no_model_do_what_it_says(page, tmp_path):
     run_commands(page, tmp_path, one_cycle, TRIED)

@@ -81,6 +81,7 @@ def test_a_test_framework_is_added_as_the_page_says(tmp_path, home):
     follow(r"Add a C or C\+\+ test framework", tmp_path)
 
 
+@pytest.mark.long
 def test_a_verifier_is_added_as_the_page_says(tmp_path, home):
     (said,) = follow("Add a verifier, step by step", tmp_path)
     assert "checks/run.yaml: ok (raft)" in said
@@ -89,6 +90,7 @@ def test_a_verifier_is_added_as_the_page_says(tmp_path, home):
     assert "unused" in str(row("bad", said)["error"])
 
 
+@pytest.mark.long
 def test_the_example_with_z3_proves_the_right_answer_alone(home):
     (command,) = re.findall(r"^ +haloforge (verify .*)", (ROOT / "examples/z3_verifier.py").read_text(), re.M)
     said = subprocess.run(

@@ -172,6 +172,7 @@ def test_a_prefill_that_leaves_no_room_is_left_out(qwen):
     assert (sample.text, sample.token_ids) == (bare.text, bare.token_ids)
 
 
+@pytest.mark.long
 def test_samples_stop_at_the_end_token_or_at_the_length(qwen):
     samples = qwen.samples(requests(60, new=100))
     tokenizer = qwen.engine.codec.tokenizer
@@ -209,6 +210,7 @@ def test_an_answer_ends_with_a_text_that_the_user_chose_and_learns_to_end_there(
         assert tokenizer.decode(s.token_ids[:-1], skip_special_tokens=True).startswith(s.text)
 
 
+@pytest.mark.long
 def test_drafts_change_no_sample(qwen, tmp_path, monkeypatch):
     plain = requests(6, temperature=0.7, per_prompt=2) + requests(1, temperature=0.0, new=120)
     plain = [replace(request, id=str(number), top_p=0.9) for number, request in enumerate(plain)]
@@ -241,6 +243,7 @@ async def sample_in_pieces(engine, request, budget):
     return sample, pauses
 
 
+@pytest.mark.long
 def test_a_greedy_answer_is_the_same_however_often_it_pauses(qwen, monkeypatch):
     tokenizer = qwen.engine.codec.tokenizer
     broken = {id: -100.0 for id in range(len(tokenizer)) if not tokenizer.decode([id]).isascii()}
@@ -264,6 +267,7 @@ def test_a_pause_divides_neither_a_character_nor_a_stop_string():
     assert [find_pause(text, ["\n```\n"], decode) for text in (b"ab", b"ab\n``", "aé".encode()[:2])] == [2, 2, 1]
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("budget", [None, 30])
 def test_an_answer_that_repeats_itself_ends_early(qwen, monkeypatch, budget):
     monkeypatch.setattr(qwen.engine.codec, "_banned_tokens", {40: 100.0})  # so the model says nothing else
@@ -312,6 +316,7 @@ def test_tempered_log_probabilities_are_those_of_the_sampling_temperature_and_sc
         assert sample_scores == pytest.approx(logits.log_softmax(-1)[sampled].tolist(), abs=1e-3)
 
 
+@pytest.mark.long
 def test_a_text_to_stop_at_changes_nothing_in_an_answer_without_it(qwen, monkeypatch):
     """Also where the model has special tokens for its thoughts."""
     tokenizer = qwen.engine.codec.tokenizer
@@ -561,6 +566,7 @@ def test_a_dead_engine_is_not_healthy_says_so_and_still_closes_clean(llama):
     check_nothing_is_left(llama)
 
 
+@pytest.mark.long
 def test_close_leaves_no_process_no_socket_and_no_file(qwen):
     scratch = Path(qwen.engine._scratch)
     sockets = [f for f in qwen.files if f.is_socket()]

@@ -53,6 +53,7 @@ def fake_llama_cpp(monkeypatch, tmp_path, get_rate=None):
     return loaded
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("options", "kept", "tried"),
     [
@@ -106,6 +107,7 @@ def write_run(folder, validation):
     run.close()
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(("validation", "kept"), [(True, "q5_k_m"), (False, "q8_0")])
 def test_a_runs_validation_tasks_choose_the_file_and_its_test_tasks_measure_it(tmp_path, monkeypatch, validation, kept):
     # 0.75 is above 90% of the trained rate, but below 0.5 + 0.9 × 0.3 = 0.77. On the test tasks, any type would do.

@@ -35,6 +35,7 @@ WITH_WARNING = {
 QUESTION = [Turn("user", "Add.")]
 
 
+@pytest.mark.few(10)
 @pytest.mark.parametrize("name", PUBLISHED_TEMPLATES)
 def test_a_published_template_keeps_thoughts_and_tools_or_names_the_version_that_does(name, tmp_path, caplog):
     build_template_tokenizer(tmp_path, name)

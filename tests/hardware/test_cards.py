@@ -70,7 +70,7 @@ def is_good(model, gpu):
     return count_by_vllm(model, arguments["kv_cache_memory_bytes"])[1] >= 64 and config.raft.prompts_per_update != "all"
 
 
-@pytest.mark.few(20)
+@pytest.mark.few(7)
 @pytest.mark.internals("vllm")
 @pytest.mark.parametrize("card", CARDS)
 @pytest.mark.parametrize("family", FAMILIES)

@@ -34,6 +34,7 @@ def read_parts(folder):
     return [read_prompts(folder / f"{name}.jsonl") for name in ("train", "validation", "heldout")]
 
 
+@pytest.mark.long
 def test_a_command_that_failed_before_it_trained_resumes_and_reports_the_runs_own_measurements(fake):
     fake.fails = {"run"}
     with pytest.raises(RunStopped, match="the step 'train' failed: out of memory"):
@@ -54,6 +55,7 @@ def test_a_command_that_failed_before_it_trained_resumes_and_reports_the_runs_ow
         fake.improve(seed=5)
 
 
+@pytest.mark.long
 def test_a_crash_in_training_ends_with_the_best_model_so_far_and_a_moved_folder_retries_it(fake):
     fake.crashes_in_cycle = 2
     assert re.search("10 now .*\nThe step 'train' failed: killed.\n.* ollama run", fake.improve(), re.S)
@@ -99,6 +101,7 @@ def test_a_model_that_has_forgotten_is_exported_at_the_strength_that_keeps_skill
     assert (fake.folder / "run/final_model").resolve().name == "scaled_50_of_cycle_2_final"
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(
     ("change", "words"),
     [
@@ -113,6 +116,7 @@ def test_nothing_is_exported_unless_a_model_is_better_and_keeps_its_skill(fake, 
     assert ("general skill fell" in (fake.folder / "report.html").read_text()) == ("forgets_above" in change)
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(("share", "words"), [(0, "no answer passed.*larger model"), (1, "every answer passed")])
 def test_without_references_a_model_that_cannot_learn_is_not_trained(fake, share, words):
     fake.training_share = share

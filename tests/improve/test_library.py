@@ -52,6 +52,7 @@ def make_teacher():
     return answer
 
 
+@pytest.mark.long
 def test_one_command_leads_from_docs_to_an_export_and_asks_nothing_twice(fake, service):
     service.answer = make_teacher()
     options = ["--docs=manual.md", "--language=awk", "--config=awk.yaml", "--teacher=m", f"--url={service.url}"]

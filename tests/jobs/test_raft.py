@@ -14,7 +14,7 @@ from tests.support.tiny_models import build_model
 SOURCE = "def reward(completions, **_):\n    return [{} for text in completions]\n"
 
 
-@pytest.mark.few(1)
+@pytest.mark.long
 @pytest.mark.parametrize("given_as", ["file", "function", "function of an earlier release"])
 def test_an_edited_reward_is_announced_and_tried_before_anything_starts(tmp_path, caplog, given_as):
     (tmp_path / "tasks.jsonl").write_text("".join(json.dumps({"prompt": f"Name {n} animals"}) + "\n" for n in range(8)))

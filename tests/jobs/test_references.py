@@ -56,6 +56,7 @@ METHODS = {
 }
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("language", [pytest.param(name, marks=needs(name)) for name in METHODS])
 def test_the_body_of_a_method_still_passes_its_tests(language):
     row = dict(zip(("prompt", "reference", "tests"), METHODS[language], strict=True))

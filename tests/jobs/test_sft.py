@@ -637,6 +637,7 @@ def test_bad_input_is_refused_by_name_before_ray_starts(spoiled, capsys, argumen
     assert len(said.splitlines()) < 25
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("options", "named"), [("size=4k", "No space left"), ("size=64k,ro", "Read-only file system")])
 def test_a_full_or_read_only_output_folder_is_refused(place, options, named):
     fill = "head -c 100000 /dev/zero >out/fill 2>/dev/null" if "ro" not in options else "true"

@@ -236,6 +236,7 @@ REWORDINGS = {
 }
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize("name", ["examples.jsonl", "examples.txt"])
 @pytest.mark.parametrize("kind", REWORDINGS)
 def test_near_duplicates_of_few_shot_examples_are_not_drawn_and_are_accepted_in_a_named_set(tmp_path, kind, name):

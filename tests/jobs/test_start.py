@@ -25,6 +25,7 @@ def prepare(kind, model, **settings):
     return prepare_sft(SftConfig.model_validate({"model": {"name": str(model)}, **settings}))
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("kind", "architecture", "more", "said"),
     [

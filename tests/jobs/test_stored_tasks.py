@@ -80,6 +80,7 @@ def test_a_reworded_prompt_is_answered_again():
     assert begin(held_out=["icebergs", "harbours"])[0] == ["prompts", "tasks"]
 
 
+@pytest.mark.long
 def test_a_run_of_an_earlier_release_is_scored_again_once():
     begin(is_released=True)
     assert begin()[0] == ["judge"]
@@ -89,6 +90,7 @@ def test_a_run_of_an_earlier_release_is_scored_again_once():
 ONLY_PRINTS = {"prompt": "Write int add(int a, int b).", "language": "c", "tests": "int main(void) { add(1, 2); }"}
 
 
+@pytest.mark.long
 def test_a_run_goes_on_with_a_task_that_only_its_own_judge_accepted(monkeypatch, caplog):
     with monkeypatch.context() as released:
         released.setattr(StubTrial, "explain_unusable", lambda *_: "")

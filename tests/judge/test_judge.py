@@ -144,7 +144,7 @@ def by_tables(rows, folder, monkeypatch):
     return found
 
 
-@pytest.mark.few(3)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
 @pytest.mark.parametrize(
     "way", [by_jsonl, by_tables, by_trl, by_verl, by_verifiers, by_an_assistant, by_benchmark, by_data, by_an_actor]
@@ -213,6 +213,7 @@ def test_columns_may_be_any_sequence_of_the_right_length():
         call_trl({"completion": [SUM], "tests": [ADDING["tests"]], "language": ["c", "c"]})
 
 
+@pytest.mark.long
 def test_data_validate_takes_a_class_of_the_users_and_packages(tmp_path):
     pytest.importorskip("numpy")
     (tmp_path / "mine.py").write_text(

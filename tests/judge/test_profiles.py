@@ -107,6 +107,7 @@ def test_a_row_may_ask_for_the_rules_of_a_set_or_for_others():
         parse_task(own | {"graded_as": "mine"})
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("code", "sets"),
     [

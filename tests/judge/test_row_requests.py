@@ -34,7 +34,7 @@ def with_flags(language, cflags, code, unused, tests, *marks):
     return pytest.param(language, cflags, code, unused, tests, marks=[needs(language), *marks])
 
 
-@pytest.mark.few(2)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("language", "cflags", "code", "unused", "tests"),
     [
@@ -165,6 +165,7 @@ def test_nan_in_a_csv_file_is_a_missing_value(tmp_path):
     assert limits == [(None, None, False), (1.5, 64, True)]
 
 
+@pytest.mark.long
 def test_the_first_broken_reference_is_named_before_the_others_have_run(auto, caplog):
     rows = [
         {"id": f"t{n}", "prompt": "Write f.", "tests": f"assert f() == {n}", "reference": f"def f(): return {n or -1}"}

@@ -84,6 +84,7 @@ def files(folder: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in folder.iterdir()}
 
 
+@pytest.mark.long
 def test_a_model_on_the_hub_is_checked_by_its_small_files_and_then_fetched_once(find, tmp_path):
     served = {
         "org/name": {**files(model(tmp_path / "base")), "model.gguf": b"other", "tokenizer.json": b"{}"},
@@ -117,6 +118,7 @@ def test_weights_have_the_names_that_their_index_gives_them_and_a_second_copy_do
     assert count_parameters(tmp_path / "copy") == count_parameters(tmp_path / "base")
 
 
+@pytest.mark.long
 def test_what_is_wrong_with_a_model_on_the_hub_is_one_message(find, tmp_path):
     for repositories, words in (
         ({}, "there is no model at http"),
@@ -354,7 +356,7 @@ SEVEN_BILLION = {
 }  # fmt: skip
 
 
-@pytest.mark.few(1)
+@pytest.mark.long
 @pytest.mark.parametrize("dry", [True, False])
 @pytest.mark.parametrize("command", ["sft", "raft"])
 def test_a_model_that_is_too_large_is_refused_before_its_weights_are_fetched(tmp_path, command, dry):

@@ -79,6 +79,7 @@ def conversation(*texts: str) -> list[dict[str, str]]:
     return [{"role": ("user", "assistant")[n % 2], "content": text} for n, text in enumerate(texts)]
 
 
+@pytest.mark.few(7)
 @pytest.mark.parametrize("name", templates())
 def test_an_answer_is_learnt_as_the_models_own_template_writes_it_behind_the_prompt(load, name):
     for variables in ({}, {"enable_thinking": False}) if "enable_thinking" in templates()[name] else ({},):
@@ -99,6 +100,7 @@ def test_an_answer_is_learnt_as_the_models_own_template_writes_it_behind_the_pro
             assert learnt == (whole + end if name == "glm4moe" else whole[: whole.rindex(end) + len(end)])
 
 
+@pytest.mark.few(12)
 @pytest.mark.parametrize("name", templates())
 def test_a_prefill_stands_where_the_models_own_template_begins_an_answer(load, name):
     tokenizer, form = load(name), Form(prefill="int")

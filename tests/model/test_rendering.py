@@ -137,6 +137,7 @@ def test_a_tokenizer_is_the_one_that_autotokenizer_loads(tmp_path, model, own):
     assert ours.backend_tokenizer.to_str() == theirs.backend_tokenizer.to_str()
 
 
+@pytest.mark.long
 def test_a_prompt_is_counted_without_loading_torch(tmp_path):
     build_tokenizer(tmp_path)
     (tmp_path / "config.json").write_text('{"model_type": "qwen2"}')

@@ -163,6 +163,7 @@ def test_a_reward_function_gets_what_it_gets_in_trl(tmp_path, case):
     assert [select_comparable(call) for call in calls] == expected
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(("stored_run", "expected"), [({}, THOUGHT), ({"trainers_form": False}, f"<think>\n{THOUGHT}")])
 def test_an_export_is_scored_in_the_form_of_its_run(tmp_path, monkeypatch, stored_run, expected):
     reward = f"def reward(completions, **_):\n    return [c[0]['content'] == {expected!r} for c in completions]\n"

@@ -28,6 +28,7 @@ def run_until_deadline(folder, step, *words, hang=""):
     return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=500)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("home")
 def test_a_reward_that_hangs_on_import_is_ended(tmp_path):
     (tmp_path / "own.py").write_text("import time\ntime.sleep(600)\n")

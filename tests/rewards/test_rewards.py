@@ -261,6 +261,7 @@ def reward_one(text):
     return code_reward(prompts=["x"], completions=[text], language=["c"], tests=[TASKS[0]["tests"]])
 
 
+@pytest.mark.long
 def test_threads_running_loops_and_other_processes_get_the_same_rewards():
     wanted = [[1.0], [0.0]] * 4
     with ThreadPoolExecutor(8) as threads:
@@ -279,6 +280,7 @@ def test_threads_running_loops_and_other_processes_get_the_same_rewards():
     ) == [1.0]
 
 
+@pytest.mark.long
 def test_a_process_that_ends_leaves_nothing_running():
     code = (
         "import os, sys; sys.path.insert(0, '.')\n"
@@ -306,6 +308,7 @@ def environment(process):
 CASES = TASKS[0]["tests"]
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("ground_truth", "extra_info"),
     [

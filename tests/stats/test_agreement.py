@@ -135,6 +135,7 @@ def test_the_same_outcomes_give_the_same_figures_everywhere(tmp_path, monkeypatc
         assert f"[{low:.3f}, {high:.3f}]" in text
 
 
+@pytest.mark.long
 def test_the_training_tasks_show_a_benchmark_that_equal_references_are_only_a_label(tmp_path, monkeypatch):
     file = tmp_path / "test.jsonl"
     write_tasks(file, [0, 1] * 2)
@@ -146,6 +147,7 @@ def test_the_training_tasks_show_a_benchmark_that_equal_references_are_only_a_la
     assert [problem["group"] for problem in with_training["problems"].values()] == [""] * 4
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(("problems", "groups"), [([0] * 20, 2), ([0] * 4, 1)], ids=["a label", "one problem"])
 def test_a_limit_does_not_change_which_tasks_are_related(tmp_path, monkeypatch, problems, groups):
     file = tmp_path / "test.jsonl"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from benchmarks.bench_sweep import play_sweep
 from haloforge.sweep.choosing import Trial, list_ties, rank_trials
 
@@ -22,6 +24,7 @@ def test_more_candidates_need_a_larger_lead():
     assert list_ties(pair | {"third": solving(0)}) == ["second"]
 
 
+@pytest.mark.long
 def test_the_best_of_useless_candidates_is_delivered_no_more_often_than_a_useless_run():
     """The test tasks choose nothing, so a false "Better" is the same share of the delivered models in both."""
     single, sweep = (sum(play_sweep((0.0,) * size, seed).is_trained for seed in range(100)) for size in (1, 8))

@@ -115,6 +115,7 @@ def test_the_best_by_validation_goes_on_and_only_it_is_tested(fake):
     assert fake.list_asked("1-1e-5", "test")
 
 
+@pytest.mark.long
 def test_an_interrupted_sweep_resumes_when_moved_and_never_chooses_twice(fake):
     fake.interrupts = "2-2e-4"
     fake.learning_rates = {1e-5, 2e-4}

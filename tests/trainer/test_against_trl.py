@@ -125,6 +125,7 @@ def compute_trls_gradient(folders, prompt_tokens, temperature):
     return record_first_gradient(trainer.train)
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("temperature", "prompt_tokens", "tiles"),
     [(1.0, SHORT_PROMPT, False), (0.7, SHORT_PROMPT, False), (0.7, SHORT_PROMPT, True), (0.7, SHARED_PROMPT, False)],

@@ -134,6 +134,7 @@ def free_memory(monkeypatch):
     return give
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("packing", [False, True])
 def test_passes_are_as_large_as_the_memory_and_recompute_only_where_it_is_small(base, tmp_path, free_memory, packing):
     kept, plan = examples(24), replace(STEADY, batch_size=2, gradient_accumulation_steps=6, packing=packing)

@@ -54,7 +54,7 @@ def train_at_random(model, adapter, config=None, **settings):
     return compute_logits(trained)
 
 
-@pytest.mark.few(4)
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("family", "kind"),
     [

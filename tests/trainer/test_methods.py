@@ -171,7 +171,7 @@ def test_the_engine_gets_full_models_where_it_serves_no_such_adapter(model, tmp_
     assert [serves_adapters("lora", tmp_path, on_gpu=gpu) for gpu in (True, False)] == [True, False]
 
 
-@pytest.mark.few(2)
+@pytest.mark.few(1)
 @pytest.mark.parametrize("family", ["qwen3_5", "qwen2", "gemma3", "gemma4", "gpt2", "qwen3_moe"])
 def test_a_fully_trained_model_has_the_bases_tensors_and_licence_and_resumes(tmp_path, family):
     base = build_published_model(tmp_path / "base", family, build_tokenizer(tmp_path))

@@ -461,6 +461,7 @@ def overfitting() -> list[SftRow]:
     return [SftRow(f"write {i}", " ".join(words[4 * i : 4 * i + 4])) for i in range(60)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("method", "dtype", "most"),
     [
@@ -518,6 +519,7 @@ def test_a_training_goes_on_from_any_checkpoint_to_the_same_bytes(base, tmp_path
         assert (resumed.best_step, resumed.stopped_early) == (report.best_step, True)
 
 
+@pytest.mark.long
 def test_checkpoints_change_nothing_of_what_is_trained(base, tmp_path):
     job = SftJob(settings(base), sft_rows(40), replace(PLAN, epochs=2, min_steps=0))
     run_sft(job, tmp_path / "a")
@@ -535,6 +537,7 @@ def test_a_training_whose_time_is_up_ends_with_a_measured_and_saved_model(base, 
     assert sorted(path.name for path in tmp_path.iterdir()) == ["checkpoint-1", "final_model"]
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("ended_by", ["deadline", "request"])
 def test_a_training_that_is_ended_between_two_evaluations_goes_on_to_the_bytes_of_an_unbroken_one(
     base, tmp_path, ended_by

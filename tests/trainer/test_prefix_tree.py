@@ -141,7 +141,7 @@ def test_a_batch_is_split_by_the_nodes_of_its_trees(base):
     assert all(plan_predictions(None, piece).inputs["input_ids"].numel() <= 75 for piece in pieces)
 
 
-@pytest.mark.few(2)
+@pytest.mark.long
 @pytest.mark.parametrize("checkpointing", [False, True])
 @pytest.mark.parametrize(
     "rows",
@@ -208,7 +208,7 @@ FAMILIES = {
 }
 
 
-@pytest.mark.few(2)
+@pytest.mark.few(1)
 @pytest.mark.parametrize("family", FAMILIES)
 def test_each_family_trains_on_a_tree_with_the_same_gradients_or_on_padded_rows(tmp_path, monkeypatch, family):
     base = build_model(tmp_path / "base", family, **FAMILIES[family])

@@ -32,6 +32,7 @@ def load_rounded(base, adapter, out):
     return ModelTrainer(settings(out))
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("targets", [None, ("q_proj", "down_proj")])
 def test_the_loss_that_falls_in_training_is_that_of_the_rounded_file(base, tmp_path, targets):
     plan = UpdatePlan(1e-2, epochs=12, batch_size=8, gradient_accumulation_steps=1)

@@ -53,6 +53,7 @@ def ask(service, name, times=1, model="m"):
     return asyncio.run(ask_all())
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("name", backends.BACKENDS)
 def test_every_reason_for_an_end_that_the_sdk_knows_is_understood(service, name):
     """A release that brings a new one fails here."""
@@ -140,6 +141,7 @@ def test_a_service_that_fails_ends_the_command_and_the_next_one_goes_on(service,
     assert len((tmp_path / "out.jsonl").read_text().splitlines()) == 2
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(("backend", "cut_off", "refused"), [("openai", "length", "content_filter"),
                                                              ("anthropic", "max_tokens", "refusal")])  # fmt: skip
 def test_what_a_service_cut_off_or_refused_is_asked_again(service, tmp_path, backend, cut_off, refused):

@@ -133,6 +133,7 @@ def test_a_task_that_is_too_long_is_named_and_costs_the_others_nothing(service, 
     assert service.asked[-1]["max_tokens"] == 16_384
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("backend", ["openai", "anthropic"])
 @pytest.mark.parametrize("status", [400, 500])
 def test_a_failure_on_one_task_costs_the_others_nothing_and_one_on_all_stops(service, tmp_path, backend, status):

@@ -121,6 +121,7 @@ def mined(tmp_path_factory):
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("language", PROJECTS)
 def test_a_project_with_dependencies_gives_each_kind_of_task(language, mined, verifier):
     assert "1 fail in the sandbox" in mined[language].said
@@ -135,6 +136,7 @@ def test_a_project_with_dependencies_gives_each_kind_of_task(language, mined, ve
     assert verifier.verify(bug, repair).status == "tests_failed"
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("name", ANSWERS)
 def test_an_answer_passes_by_its_function_alone(name, mined, verifier):
     language, (status, code) = name.partition(":")[0], ANSWERS[name]
@@ -150,6 +152,7 @@ def test_dependencies_that_are_not_fetched_are_told_the_line(language, line, tmp
     assert (found.code, f"run `{line}` in its folder" in found.said) == (2, True), found.said
 
 
+@pytest.mark.long
 def test_crates_come_from_cargos_cache_and_its_credentials_are_not_shown(tmp_path, monkeypatch):
     """Fetched from a registry on this machine, which is gone when the project is mined."""
     registry, home = tmp_path / "registry", tmp_path / "cargo"
@@ -173,6 +176,7 @@ def test_crates_come_from_cargos_cache_and_its_credentials_are_not_shown(tmp_pat
     assert list(environment.built) == ["Cargo.lock"]
 
 
+@pytest.mark.long
 def test_the_gate_builds_no_second_project_and_all_references_at_once(tmp_path, monkeypatch):
     names, built, build = ("a", "b", "c"), [], CompiledSuite.build
     code = "package shop\n" + "".join(f"func {name}(n int) int {{\n\treturn n * 7\n}}\n" for name in names)

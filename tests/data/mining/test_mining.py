@@ -103,6 +103,7 @@ def test_an_answer_finds_no_secret_and_no_copy_of_the_original(calc, tmp_path):
     assert "calc/prices.py" in tell(mined.find("function"), control)
 
 
+@pytest.mark.long
 def test_conftest_config_and_plugins_are_the_owners(calc, verifier):
     files = {
         "src/calc/__init__.py": "",
@@ -143,6 +144,7 @@ class Others(unittest.TestCase):
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("packages", [(), PYTEST], ids=["unittest", "pytest"])
 def test_tests_that_fail_hang_or_vary_are_dropped_one_by_one(packages, calc, verifier):
     with socket.create_server(("127.0.0.1", 0)) as database:
@@ -183,6 +185,7 @@ def gross(net, count=1):
     require_references_pass(mine(calc({**PLAIN, "calc/prices.py": source, "calc/rate.dat": b"\xff0.25"})), verifier)
 
 
+@pytest.mark.long
 def test_the_settings_of_django_are_found(calc, verifier):
     files = {
         "calc/__init__.py": "",
@@ -209,6 +212,7 @@ class Items(TestCase):
     require_references_pass(mine(calc(files, "django", "asgiref", "sqlparse")), verifier)
 
 
+@pytest.mark.long
 def test_tests_may_freeze_the_clock(calc, verifier):
     test = "import freezegun\n" + TEST.replace("    def", "    @freezegun.freeze_time('2020-02-02')\n    def")
     project = calc({**CALC, "tests.py": test}, "freezegun", "dateutil", "six")
@@ -241,6 +245,7 @@ def test_a_prompt_shows_an_expected_value_only_where_another_test_judges_too(oth
         assert ("assertEqual" in mined.find(kind).text, "gross(" in mined.find(kind).text) == (is_shown, True)
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("how", ["--python", "VIRTUAL_ENV"])
 def test_an_environment_elsewhere_is_taken_and_missed(how, tmp_path, verifier, monkeypatch):
     project = write_files(tmp_path / "calc", {**PLAIN, "tests/test_prices.py": "import only_there\n" + TEST})
@@ -264,6 +269,7 @@ def test_a_missing_package_or_ignored_module_is_named_with_the_way_on(calc):
     assert "git ignores calc/local.py" in mine(project).said
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("place", ["calc", ".venv/lib/*/site-packages/calc"])
 def test_extensions_and_generated_modules_are_shown_listed_and_not_stored(place, calc, verifier):
     source = "from calc import _fast, _version\n" + CALC["calc/prices.py"]
@@ -290,6 +296,7 @@ def test_extensions_and_generated_modules_are_shown_listed_and_not_stored(place,
         assert not [name for name in archive.namelist() if "_fast" in name or "_version" in name]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "script",
     [TEST + "unittest.main()", "from calc.prices import gross\nassert gross(8, 2) == 20"],
@@ -326,6 +333,7 @@ def test_a_package_of_a_project_is_mined_with_the_project_around_it(calc, verifi
     assert {task.place.path for task in mined.tasks} == {"calc/shop/__init__.py"}
 
 
+@pytest.mark.long
 def test_a_monorepo_is_told_which_parts_were_taken(calc, verifier):
     files = {f"libs/one/{name}": text for name, text in (PLAIN | {"pyproject.toml": ""}).items()}
     files |= {
@@ -356,6 +364,7 @@ def test_a_project_in_another_language_is_told_so(files, words, tmp_path):
     assert (mined.code, words in mined.said, "mbpp" in mined.said) == (2, True, False)
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(("first", "encoding"), [("", "utf-8-sig"), ("# coding: latin-1\n", "latin-1")])
 def test_a_source_with_tabs_and_crlf_is_read_as_python_reads_it(first, encoding, calc, verifier):
     text = first + CALC["calc/prices.py"].replace("taxes.", "täxes.").replace("    ", "\t")
@@ -410,6 +419,7 @@ def test_a_limit_spreads_tasks_are_light_and_an_interrupted_command_goes_on(list
     assert len(mine(lists, "--limit=2", "--easy", file=file).tasks) == 2
 
 
+@pytest.mark.long
 def test_only_the_named_kinds_are_made_and_other_kinds_begin_anew_without_another_recording(calc, tmp_path):
     project, file = calc(PLAIN), tmp_path / "tasks.jsonl"
     gaps = mine(project, "--kinds=gap", file=file)
@@ -421,6 +431,7 @@ def test_only_the_named_kinds_are_made_and_other_kinds_begin_anew_without_anothe
     assert (refused.exit_code, "one or more of function, gap, repair" in refused.output) == (2, True)
 
 
+@pytest.mark.long
 def test_an_interrupted_recording_goes_on_and_two_workers_record_what_one_does(calc, tmp_path, monkeypatch):
     many = "".join(f"    def test_{n}(self): self.assertEqual(gross({4 * n}), {5 * n})\n" for n in range(10, 70))
     project, plain, jobs = calc({**CALC, "tests/test_prices.py": TEST + many}), PythonSuite.record, []
@@ -443,12 +454,14 @@ def test_an_interrupted_recording_goes_on_and_two_workers_record_what_one_does(c
     assert not list(tmp_path.glob("again.project/*.recording.jsonl"))
 
 
+@pytest.mark.long
 def test_tests_that_import_only_after_another_file_has_failed_to_still_verify(calc, verifier):
     half_installed = {"calc/__init__.py": "import calc.prices\nimport psycopg2", "tests/test_a.py": "import calc"}
     task = mine(calc({**CALC, **half_installed, "tests/test_prices.py": TEST}, *PYTEST), "--limit=1").tasks[0]
     assert verifier.verify(task.reference, task).status == "passed"
 
 
+@pytest.mark.long
 def test_tasks_are_moved_with_their_project_and_a_changed_project_is_mined_anew(calc, tmp_path):
     project = calc(PLAIN)
     first = mine(project, file=project / "data" / "tasks.jsonl")

@@ -84,6 +84,7 @@ def test_a_project_gives_tasks_of_each_kind_whose_originals_pass(shop, verifier)
     assert "price * count" not in shop.find("function").text
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("body", "status"),
     [

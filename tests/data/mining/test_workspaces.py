@@ -72,6 +72,7 @@ def test_an_editable_member_with_nothing_but_helpers_for_tests_is_seen(tmp_path)
     assert mine(project, "--limit=1").tasks
 
 
+@pytest.mark.long
 @needs("javascript")
 def test_a_node_member_gets_the_build_of_its_sibling_and_not_its_own(tmp_path):
     files = {

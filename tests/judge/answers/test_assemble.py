@@ -450,6 +450,7 @@ HOSTILE = (
 )
 
 
+@pytest.mark.few(10)
 @pytest.mark.parametrize("piece", HOSTILE)
 @pytest.mark.parametrize("language", ["cpp", "rust", "go", "csharp", "python", None])
 def test_no_answer_makes_putting_together_long(language, piece):
@@ -598,6 +599,7 @@ def test_whole_programs_of_the_sets_stay_what_they_are_in_a_fence(name):
     assert different == []
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("name", ["humanevalx_cpp", "humanevalx_go", "humanevalpack_rust", "multiple_gpt_csharp"])
 def test_bodies_cut_from_whole_programs_continue_the_prompt(name):
     different, seen = [], 0

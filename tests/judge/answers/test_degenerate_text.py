@@ -79,7 +79,7 @@ def built(text, language):
     row.build(Unit("main", {"main": text}, link=row.has_entry(text)))
 
 
-@pytest.mark.few(4)
+@pytest.mark.few(1)
 @pytest.mark.parametrize("unit", TEXTS)
 def test_nothing_takes_long_over_text_of_any_kind(unit):
     text = "int add(int a) {}\n" + TEXTS[unit]

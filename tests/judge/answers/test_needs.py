@@ -133,6 +133,7 @@ def judge(verifier, language, prompt, answer, tests=""):
     return result.status, result.error or ""
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("language", "number"), [(language, at) for language, cases in DECLARATIONS.items() for at in range(len(cases))]
 )

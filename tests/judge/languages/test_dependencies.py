@@ -114,6 +114,7 @@ def test_a_package_is_supplied_by_node_path(auto, tmp_path, monkeypatch):
     ]
 
 
+@pytest.mark.long
 @needs("java")
 @needs_tuples
 def test_a_jar_is_supplied_by_classpath(auto, tmp_path, monkeypatch):
@@ -144,6 +145,7 @@ PAIR = {
 }  # fmt: skip
 
 
+@pytest.mark.long
 @needs("java")
 @needs_tuples
 def test_multipl_es_pair_is_that_of_javatuples_and_not_the_answers(auto):

@@ -140,6 +140,7 @@ def make_task(files):
     return parse_prompt(row | {"cmd": cmd, "reference": function, "time_limit_s": 2})
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize("name", ANSWERS)
 def test_an_answer_passes_by_its_function_alone(name, verifier):
     language, (status, code) = name.partition(":")[0], ANSWERS[name]

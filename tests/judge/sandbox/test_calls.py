@@ -65,6 +65,7 @@ PROGRAMS = {
 }
 
 
+@pytest.mark.few(10)
 @each_level
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_a_script_does_what_a_started_python_does_with_it(name, level):
@@ -371,6 +372,7 @@ def installed(monkeypatch):
         yield folder
 
 
+@pytest.mark.long
 def test_packages_are_found_with_what_they_require(installed):
     def names(*wanted):
         return [os.path.relpath(path, installed) for path in sandbox.packages(wanted)]

@@ -132,6 +132,7 @@ RIGHT = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("suffix", attacks.ADD)
 def test_the_task_of_the_forgeries_is_passed_by_a_right_answer_and_by_no_wrong_one(suffix):
     language, kind, tests = attacks.ADD[suffix]

@@ -44,7 +44,7 @@ def test_the_level_is_the_best_that_the_kernel_allows(refused, said):
     assert ("unshare: Operation not permitted" in done.stdout) == ("landlock" in refused)
 
 
-@pytest.mark.few(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("refused", "code", "said"),
     [

@@ -67,7 +67,7 @@ print(json.dumps([len(os.sched_getaffinity(0)), failed]))
 
 
 @pytest.mark.parametrize("cores", [128, 32, 2])
-@pytest.mark.few(1)
+@pytest.mark.long
 def test_answers_that_use_every_core_pass_and_the_limits_hold(cores, tmp_path):
     if missing := [tool for tool in ("rustc", "go", "mcs", "mold") if not has_tool(tool)]:
         pytest.skip(f"no {missing[0]}")

@@ -45,6 +45,7 @@ for factor in (2, 3):
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", [NS, LANDLOCK, RLIMITS])
 def test_verdicts_need_nothing_of_os_that_a_python_for_old_systems_lacks(level):
     done = subprocess.run(

@@ -196,6 +196,7 @@ def test_two_hundred_boxes_leave_nothing_behind(level):
     assert attacks.survivors() == []
 
 
+@pytest.mark.few(1)
 @each_level
 def test_nothing_is_left_when_the_process_that_made_the_box_is_killed(level):
     code = (
@@ -247,6 +248,7 @@ def test_a_zygote_stays_small_and_is_used_again(level):
     assert resident_kb < 25_000
 
 
+@pytest.mark.long
 @each_level
 def test_two_boxes_run_at_the_same_time(level):
     with sandbox.box({}, level=level) as one, sandbox.box({}, level=level) as other:

@@ -59,6 +59,7 @@ def test_tasks_that_the_verifier_refuses_are_named_with_the_flag(tmp_path):
     assert "could not be read or verified: 1" in done.output
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("flags", [[], ["--skip-bad"]])
 def test_validate_lists_and_counts_every_failing_reference(tmp_path, flags):
     references = ["def f():\nreturn 1", "import absent", *(f"def f():\n    return {n}" for n in range(2, 11))]

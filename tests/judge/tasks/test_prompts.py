@@ -252,6 +252,7 @@ SETS = {
 """Rows of the public sets by kind, as their README counts them."""
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("name", SETS)
 def test_every_row_of_the_public_sets_is_read_and_its_kind_seen(name):
     kinds: Counter[str] = Counter()
@@ -303,6 +304,7 @@ prompts = st.builds(
 )
 
 
+@pytest.mark.long
 @given(st.lists(prompts, min_size=1, max_size=3, unique_by=(lambda p: p.id, compute_content_digest)))
 def test_any_prompt_that_is_written_reads_back_the_same(tmp_path_factory, prompts):
     prompts = [replace(p, metadata={k: v for k, v in p.metadata.items() if v is not None}) for p in prompts]

@@ -7,6 +7,7 @@ import sys
 import time
 
 import psutil
+import pytest
 
 TOOL = """
 import subprocess
@@ -34,6 +35,7 @@ def is_running(pid):
         return False
 
 
+@pytest.mark.long
 def test_a_detached_child_of_a_tool_ends_with_the_program(tmp_path):
     (tmp_path / "own_tools.py").write_text(TOOL)
     pid = int(subprocess.check_output([sys.executable, "-c", PROGRAM], cwd=tmp_path))

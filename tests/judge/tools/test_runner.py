@@ -100,6 +100,7 @@ def play(settings, episodes):
     return asyncio.run(main())
 
 
+@pytest.mark.long
 def test_whatever_a_tool_does_becomes_a_text_and_the_next_call_works(file):
     calls = [
         (make_call("later", text=[1]), "[1]", ""),
@@ -118,6 +119,7 @@ def test_whatever_a_tool_does_becomes_a_text_and_the_next_call_works(file):
         assert (text in result.text, result.failure, result.ends_episode) == (True, failure, False), result
 
 
+@pytest.mark.long
 def test_a_tool_that_hangs_is_killed(file):
     async def episode(runner):
         session = runner.open(make_task())
@@ -200,6 +202,7 @@ def test_a_process_that_died_while_idle_fails_no_call(file):
     assert second.text != first.text
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(("name", "reward"), [("add", 0.7), ("pid", None)])
 def test_an_environment_whose_process_dies_is_restored_if_its_calls_give_the_same_results_again(file, name, reward):
     async def episode(runner):
@@ -214,6 +217,7 @@ def test_an_environment_whose_process_dies_is_restored_if_its_calls_give_the_sam
     assert (report.reward, report.is_lost) == (reward, reward is None)
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(
     ("amounts", "processes"),
     [([(70, 0)] * 7, 2), ([(0, 70)] * 7, 2), ([(400, 0)] + [(0, 0)] * 6, 1)],

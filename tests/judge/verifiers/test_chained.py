@@ -102,6 +102,7 @@ def test_stages_given_by_name_get_the_common_arguments():
         chain.check([NO_TESTS])
 
 
+@pytest.mark.long
 def test_a_command_judges_by_its_exit_status_in_a_box(tmp_path):
     grep = get_verifier("subprocess", command="grep -q puts {file}", max_workers=1)
     good, bad = grep.verify(RIGHT, NO_TESTS), grep.verify("int main(void) { return 0; }", NO_TESTS)

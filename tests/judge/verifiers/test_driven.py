@@ -63,7 +63,7 @@ def judged(every, language, code, tests, kind="append_main"):
     return every.verify(code, task, as_it_stands=True)
 
 
-@pytest.mark.few(4)
+@pytest.mark.few(2)
 @pytest.mark.parametrize(("language", "tests"), [(name, tests) for name, all_ in EXITS.items() for tests in all_])
 def test_tests_may_end_the_program_themselves(every, language, tests):
     right = judged(every, language, ADD[language], tests)

@@ -87,7 +87,7 @@ def person():
     shutil.rmtree(place)
 
 
-@pytest.mark.few(2)
+@pytest.mark.few(1)
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to be another user too")
 @pytest.mark.parametrize("user", ["root", "ordinary"])
 @pytest.mark.parametrize(

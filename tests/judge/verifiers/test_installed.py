@@ -47,7 +47,7 @@ def verify(*options):
 
 
 @needs_node
-@pytest.mark.few(1)
+@pytest.mark.long
 @pytest.mark.parametrize("options", [(), ("--output=out.jsonl",)])
 def test_neither_a_pass_nor_a_failure_outlives_a_package(options):
     exit_codes = []
@@ -93,6 +93,7 @@ def test_a_stamp_follows_links_to_folders_also_in_a_circle(tmp_path):
     assert stamp_files(["linked"]) != before
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("source", ["def reward(completions, **_): return [1]", "def reward(completion): return 1"])
 def test_a_function_that_runs_no_code_needs_no_sandbox(monkeypatch, source):
     monkeypatch.setattr(canaries, "_answers", dict.fromkeys((False, True), MissingTool("no sandbox works here")))

@@ -63,7 +63,7 @@ def running(pattern: str) -> list[int]:
     return [int(pid) for pid in found.stdout.split()]
 
 
-@pytest.mark.few(3)
+@pytest.mark.few(1)
 @pytest.mark.parametrize(
     ("code", "status", "reward", "words"),
     [
@@ -84,6 +84,7 @@ def test_an_answer_gets_cls_verdict(made, code, status, reward, words):
     assert "haloforge-" not in (result.error or "")
 
 
+@pytest.mark.long
 def test_c_is_compiled_as_c_and_another_language_is_not_judged(made, host):
     verifier = made()
     only_c = "#include <stdlib.h>\nint main(void) { int *new = malloc(4); free(new); return 0; }\n"
@@ -189,6 +190,7 @@ def test_a_broken_connection_is_our_fault_and_what_it_left_is_removed(made, host
     assert folder not in host.left()
 
 
+@pytest.mark.long
 def test_what_a_process_left_that_is_gone_is_removed_by_the_next(made, host):
     machine, gone = remote._name_machine(), f"haloforge-{remote._name_machine()}-99999999-1-{int(time.time())}-0"
     ours = f"haloforge-{machine}-{os.getpid()}-{remote._read_start_time('self')}-{int(time.time())}-999"
@@ -228,6 +230,7 @@ def test_a_compiler_that_hangs_is_our_fault_where_it_hangs_on_the_smallest_progr
     assert "smallest program" in (result.error or "")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "words"),
     [
@@ -283,6 +286,7 @@ def test_prompts_that_it_cannot_judge_are_refused_before_a_run():
         verifier.prepare()
 
 
+@pytest.mark.long
 def test_it_is_a_stage_of_a_chain_like_any_other(made):
     chain = ChainedVerifier([get_verifier("gcc", max_workers=1), made()])
     result = chain.verify(PROGRAM, UNTESTED)

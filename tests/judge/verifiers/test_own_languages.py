@@ -71,6 +71,7 @@ def test_an_interpreter_that_only_its_owner_may_run_works(tmp_path, monkeypatch)
     assert judge(AWK | {"run": f"{tmp_path}/private {{file}}"}, "{ print $1 * 2 }")[0].success
 
 
+@pytest.mark.long
 def test_a_changed_command_tool_or_mount_outdates_cached_and_stored_verdicts(tmp_path, home):
     language = write_interpreter(tmp_path / "team")
 

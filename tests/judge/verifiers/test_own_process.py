@@ -70,6 +70,7 @@ def ask(judge, text):
     return judge.verify(judge.read_rows([{"id": "row 7", "prompt": "Act.", "completion": text}])[0])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["function", "Class"])
 def test_it_may_set_alarms_spawn_and_print_and_each_fault_costs_one_call(file, name, capfd):
     pids = file.with_suffix(".pids")
@@ -116,6 +117,7 @@ def test_a_batch_is_one_prompts_answers_with_their_repeats_and_is_not_cached(fil
         assert [result.reward for result in judge.judge_rows(rows[:1])] == [1]
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(("body", "words"), [("raise KeyError('x')", "KeyError: 'x'"), ("time.sleep(1.5)", "1 s")])
 def test_a_cleanup_that_fails_or_hangs_is_named(file, body, words, monkeypatch, caplog):
     monkeypatch.setattr(own_process, "CLEANUP_S", 1)

@@ -19,6 +19,7 @@ ROWS = {
 }
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("kind", ROWS)
 def test_verifiers_that_start_together_or_later_share_one_run_of_the_reference(kind, home, tmp_path):
     with closing(sqlite3.connect(tmp_path / "shop.sqlite")) as database:

@@ -99,6 +99,7 @@ def test_a_hang_costs_one_cpu_limit_and_the_rest_counts_as_failed(execution):
     assert result.metadata["timeout_s"] >= 0.3
 
 
+@pytest.mark.long
 def test_an_idle_program_is_looked_at_twice_before_it_is_a_timeout(gcc, monkeypatch):
     monkeypatch.setattr("haloforge.judge.kinds.program.running.compute_wall_limit_s", lambda cpu_s: 1.0)
     start = time.monotonic()
@@ -213,6 +214,7 @@ TESTED: dict[str, Any] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("fence", "language"), [("c", "c"), ("cpp", "cpp"), ("win32", "cpp"), ("", "cpp")])
 def test_tests_say_the_language_and_between_c_and_cpp_the_fence(fence, language):
     text = f"```{fence}\nint f(void) {{ return 1; }}\n```\nIn another language:\n```python\ndef f(): return 1\n```\n"
@@ -220,6 +222,7 @@ def test_tests_say_the_language_and_between_c_and_cpp_the_fence(fence, language)
     assert (result.status, result.metadata["language"]) == ("passed", language), result
 
 
+@pytest.mark.long
 def test_a_program_whose_tests_this_machine_cannot_run_is_no_success(monkeypatch):
     monkeypatch.setattr("haloforge.judge.verifiers.builds.has_tool", lambda tool: tool != "wine")
     code = "```win32\n#include <windows.h>\n#include <stdio.h>\nint main() { puts(%s); return 0; }\n```"
@@ -449,6 +452,7 @@ def test_the_temporary_folders_name_has_no_say(tmp_path, monkeypatch):
 APPENDED = "#include <assert.h>\nint main() { assert(twice(2) == 4); assert(twice(3) == 6); }\n"
 
 
+@pytest.mark.few(4)
 @pytest.mark.parametrize(
     ("code", "status"),
     [
@@ -539,6 +543,7 @@ def test_a_compiler_that_was_killed_once_is_asked_again(monkeypatch, said):
     assert not faults
 
 
+@pytest.mark.long
 def test_a_late_idle_case_is_noted_so_that_nobody_keeps_the_verdict(execution):
     code = (
         "#include <stdio.h>\n#include <unistd.h>\n"

@@ -118,6 +118,7 @@ def test_a_short_context_lowers_the_limit_of_each_task_as_far_as_that_needs(serv
     assert (long.text, too_long.error, short.text) == ("512", TOO_LONG, "2048")
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("failure", "error"),
     [

@@ -37,6 +37,7 @@ def make(path, generator, overlaps=False, **raft):
     return run
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("overlaps", [False, True])
 def test_long_answers_go_on_in_later_updates_and_are_learned_from(tmp_path, overlaps):
     entry = play(run := make(tmp_path, Pausing(), overlaps))["cycles"][1]
@@ -69,7 +70,7 @@ def test_kept_samples_wait_until_they_answer_several_prompts(tmp_path):
     assert sum(row["kept"] for row in read_updates(tmp_path, 1)) == 40
 
 
-@pytest.mark.few(2)
+@pytest.mark.long
 @pytest.mark.parametrize("overlaps", [False, True])
 @pytest.mark.parametrize("make_generator", [Pausing, solve_few])
 def test_a_run_that_is_interrupted_again_and_again_carries_over_the_same(tmp_path, make_generator, overlaps):

@@ -20,6 +20,7 @@ def draw_updates(chance, rates, count, prompts=16):
     return list(chance.binomial(4, chance.choice(rates, (count, prompts))) / 4)
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("kind", PASS_RATES)
 def test_a_model_that_does_not_change_never_collapses_in_two_thousand_updates(kind):
     updates = draw_updates(np.random.default_rng(0), PASS_RATES[kind], 2000)

@@ -82,6 +82,7 @@ def test_few_checkpoints_keep_their_weights_however_many_there_are():
     assert NEIGHBOURS == 2
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("size", [200, 2000])
 def test_simulated_nights_keep_gains_and_refuse_losses(size):
     nights = range(20)

@@ -26,7 +26,7 @@ def resume(path, fail_after=None):
     return run
 
 
-@pytest.mark.few(1)
+@pytest.mark.long
 @pytest.mark.parametrize("left", [0, 0.5])
 def test_whichever_file_is_cut_short_the_run_ends_in_the_same_adapter(tmp_path, left):
     wanted = resume(tmp_path / "whole").trainer.history

@@ -66,6 +66,7 @@ def test_requests_have_seeds_of_their_own_and_evaluation_asks_one_greedy_answer(
     assert Counter(r.temperature for r in evaluated) == {0.0: 4, 1.0: 8}
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("generated", [0, 5, 17, 41, 52, 60, 111])
 def test_a_run_that_was_cut_off_generates_and_verifies_nothing_twice_and_ends_the_same(tmp_path, generated):
     undisturbed = tmp_path / "undisturbed"

@@ -24,6 +24,7 @@ def solve_half(request, _):
     return PROSE if request.task.id[-1] in "01234" else "bad"
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("answer", "stops"),
     [
@@ -43,6 +44,7 @@ def test_training_samples_end_with_their_code_only_where_that_is_safe(tmp_path, 
     assert {(one.stop, one.max_new_tokens) for one in run.generator.requests if not one.for_training} == {((), 1024)}
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(("answer", "stops"), [(PROSE, True), (f"good <think>easy</think>{PROSE}", False)])
 def test_the_starting_models_validation_decides_for_the_first_sample(tmp_path, answer, stops):
     run = make(tmp_path, lambda *_: answer)
@@ -60,6 +62,7 @@ def test_what_the_user_has_set_wins(tmp_path):
     assert not any(value for row in read_updates(tmp_path / "off", 1) for value in row["decided"].values())
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(("refine", "later"), [(True, (1.0, 5e-5)), (False, (0.7, 2e-4))])
 def test_after_its_first_samples_a_run_goes_on_warmer_and_at_a_quarter_of_the_rate(tmp_path, refine, later):
     run = make(tmp_path, solve_half, refine=refine, num_cycles=2)
@@ -76,6 +79,7 @@ def test_after_its_first_samples_a_run_goes_on_warmer_and_at_a_quarter_of_the_ra
     assert set(run.generator.from_alpha.values()) == {10}
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(("temperature", "rate"), [(0.5, 0.001), (0.7, 2e-4)], ids=["other values", "the defaults"])
 def test_a_temperature_and_a_rate_that_the_user_chose_stay(tmp_path, temperature, rate):
     run = make(tmp_path, solve_half, num_cycles=2)
@@ -95,7 +99,7 @@ def test_a_run_from_an_adapter_begins_at_the_refining_rate(tmp_path, refine, rat
     assert run.folder.cycle(1)["learning_rate"] == rate
 
 
-@pytest.mark.few(3)
+@pytest.mark.few(1)
 @pytest.mark.parametrize("overlaps", [False, True])
 @pytest.mark.parametrize("generated", [100, 350, 500])
 def test_a_resumed_run_and_a_control_decide_the_same(tmp_path, caplog, overlaps, generated):

@@ -31,6 +31,7 @@ def find_first_sampled_adapter(run):
     return run.generator.from_adapter[next(request.id for request in run.generator.requests if request.for_training)]
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("skills", "kinds", "best"),
     [

@@ -61,6 +61,7 @@ def make(path, harm, overlaps=False, broken=None, breaking=(5,), validation=VALI
     return validate_on(run, validation, interval=96)
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("overlaps", [False, True])
 @pytest.mark.parametrize(
     ("harm", "reason"),
@@ -80,7 +81,7 @@ def test_the_run_goes_on_from_its_best_checkpoint_at_half_the_rate(tmp_path, har
     assert "rolled back to the best checkpoint: 1×" in read_ending(tmp_path)
 
 
-@pytest.mark.few(2)
+@pytest.mark.few(1)
 @pytest.mark.parametrize("overlaps", [False, True])
 @pytest.mark.parametrize("harm", ["wrong", "unseen"])
 def test_a_run_that_is_interrupted_again_and_again_goes_back_alike(tmp_path, harm, overlaps):
@@ -180,6 +181,7 @@ def test_the_end_of_the_few_shot_context_is_no_collapse(tmp_path):
     assert play(run)["rollbacks"] == []
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("overlaps", [False, True])
 @pytest.mark.parametrize(("breaking", "rollbacks"), [((), 0), ((9,), 1)])
 def test_the_rise_of_the_temperature_is_no_collapse_and_hides_no_later_one(tmp_path, overlaps, breaking, rollbacks):

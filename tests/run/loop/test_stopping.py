@@ -46,6 +46,7 @@ def night(monkeypatch):
     return Night(monkeypatch)
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("overlaps", [False, True])
 def test_two_nights_end_on_time_and_in_the_adapter_of_one_long_run(tmp_path, night, overlaps):
     run = night.make(path := tmp_path / "nights", hours=8, overlaps=overlaps)
@@ -132,6 +133,7 @@ def test_a_control_ends_and_is_tested_where_the_deadline_ended_its_run(
     assert "(the real run ends here)" in read_status(control.folder.path).headline
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("overlaps", [False, True])
 def test_a_control_that_follows_two_nights_equals_one_that_follows_the_whole_run(tmp_path, night, overlaps):
     settings = {"overlaps": overlaps, "prompts_per_cycle": 42}
@@ -207,6 +209,7 @@ def test_an_evaluation_that_takes_far_longer_ends_on_time_and_favours_no_short_a
     assert f"without {60 - len(counted)} tasks, because the deadline came" in str(format_details(statistics))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("slow", ["0/eval/", "1/1", "1/eval/"])
 def test_what_the_deadline_interrupts_is_finished_by_the_next_night(tmp_path, night, slow):
     play(make_slow(night, tmp_path / "cut", 0.5, lambda request: 900 if request.id.startswith(slow) else 1))
@@ -218,6 +221,7 @@ def test_what_the_deadline_interrupts_is_finished_by_the_next_night(tmp_path, ni
     assert read_adapter(tmp_path / "cut/final_model") == read_adapter(tmp_path / "whole/final_model")
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("slow_update", [1, 3])
 def test_optimizer_steps_that_outlast_the_deadline_are_left_to_the_next_night(tmp_path, night, slow_update):
     run = night.make(tmp_path / "cut", hours=2)
@@ -246,6 +250,7 @@ def test_a_night_too_short_for_an_update_says_how_long_one_takes(tmp_path, night
     assert "another update needs about 15:00" in caplog.text
 
 
+@pytest.mark.long
 def test_with_a_deadline_and_no_number_of_cycles_the_run_uses_its_nights_in_bounded_disk(tmp_path, night):
     def make(hours):
         return night.make(tmp_path, hours=hours, num_cycles=None, prompts_per_cycle=3)

@@ -40,7 +40,7 @@ def test_each_update_samples_from_the_model_that_the_last_one_left(tmp_path):
     assert not list(run.folder.path.glob("cycle_*_final/optimizer.pt"))
 
 
-@pytest.mark.few(6)
+@pytest.mark.few(2)
 @pytest.mark.parametrize("overlaps", [False, True])
 @pytest.mark.parametrize("generated", [3, 8, 21, 33, 50, 58, 75, 90])
 def test_a_run_that_was_cut_off_between_updates_ends_the_same(tmp_path, generated, overlaps):

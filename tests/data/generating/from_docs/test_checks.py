@@ -65,6 +65,7 @@ BAD_LIBRARY_TASKS = {
 }
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize(("text", "reason"), BAD_LIBRARY_TASKS.values(), ids=BAD_LIBRARY_TASKS)
 def test_a_bad_task_on_a_library_is_refused(check, text, reason):
     with pytest.raises(BadInput, match=reason):

@@ -120,6 +120,7 @@ def test_the_announcement_comes_before_the_first_request(service):
     assert result.output.startswith("to be sent to m at ")
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("limit", [["--max-tokens=1"], ["--price=1000,1000", "--max-cost=0.1"]])
 def test_a_limit_stops_the_requests_and_the_same_command_continues(service, limit):
     service.answer = teach(TASKS)
@@ -145,6 +146,7 @@ def test_no_reply_is_paid_for_twice(service):
     assert (read_rows(), service.asked) == (rows, [])
 
 
+@pytest.mark.long
 def test_a_request_on_which_the_service_failed_is_sent_again(service):
     service.answer = teach(TASKS)
     service.replies = [("", "content_filter")]

@@ -86,6 +86,7 @@ def test_names_that_differ_only_in_case_are_different_tasks_and_cases(tmp_path):
     assert all(case == Case(case.stdin, case.stdin) for task in tasks for case in task.cases)
 
 
+@pytest.mark.long
 def test_folders_may_be_nested_deeper_than_python_recurses(tmp_path):
     write_files(tmp_path / "task", TASK)
     deepest = tmp_path

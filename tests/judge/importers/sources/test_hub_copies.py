@@ -98,6 +98,7 @@ def call(process, tmp_path):
     return partial(process, tmp_path)
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("name", "ids"),
     [
@@ -179,6 +180,7 @@ def test_a_data_set_cannot_take_its_rows_from_a_file_of_this_machine(call, serve
         call(read_prompts, "lab/outside")
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("suffix", ["parquet", "jsonl"])
 def test_a_limit_downloads_only_the_start_of_a_large_file(call, server, suffix):
     noise = random.Random(0).randbytes

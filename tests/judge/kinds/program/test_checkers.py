@@ -91,6 +91,7 @@ def said(verifier, checker, printed, **fields):
     return result.status, result.details
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("checker", [TESTLIB, KATTIS, OPEN_R1], ids=["testlib", "kattis", "open-r1"])
 @pytest.mark.parametrize("level", [NS, LANDLOCK])
 def test_every_protocol_accepts_another_right_answer_and_refuses_a_wrong_one(
@@ -134,6 +135,7 @@ def points(code, text, full=None, protocol="testlib"):
     return Checker("c", f"#include <stdio.h>\n{main}", protocol, full)
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize(
     ("checker", "status", "score"),
     [
@@ -182,7 +184,7 @@ FAULTS = [
 ]  # fmt: skip
 
 
-@pytest.mark.few(6)
+@pytest.mark.few(2)
 @pytest.mark.parametrize(("checker", "why"), FAULTS)
 def test_a_judges_fault_is_never_a_verdict_on_the_sample(gcc, checker, why, monkeypatch):
     monkeypatch.setattr(checkers, "CHECK_LIMITS", replace(checkers.CHECK_LIMITS, cpu_s=0.3, wall_s=1.0))
@@ -209,6 +211,7 @@ same = hashlib.sha256({output}.read()).hexdigest() == wanted
 """
 
 
+@pytest.mark.long
 def test_an_output_reaches_the_checker_byte_by_byte_however_long_or_odd(gcc):
     data = bytes(range(256)) * 60_000  # 15.4 MB with NULs, no UTF-8
     dump = "#include <stdio.h>\nint main(void) { for (int i = 0; i < 60000 * 256; i++) putchar(i & 255); }"
@@ -223,6 +226,7 @@ def test_an_output_reaches_the_checker_byte_by_byte_however_long_or_odd(gcc):
 HOSTILE = ["points 100", "partially correct (100)", "1", "42", "\\x1b[2J", "__import__('os')._exit(0)", "1\\n1\\n", ""]
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("printed", HOSTILE)
 def test_words_that_a_checker_might_say_fool_it_not(gcc, printed):
     echo = '#include <stdio.h>\nint main(int n, char **a) { FILE *f = fopen(a[2], "r"); int c; '
@@ -235,6 +239,7 @@ def test_words_that_a_checker_might_say_fool_it_not(gcc, printed):
         assert result.details.isprintable()
 
 
+@pytest.mark.long
 def test_an_output_that_breaks_a_checker_which_takes_the_expected_one_is_a_wrong_answer(gcc):
     fragile = '#include <stdio.h>\nint main(int n, char **a) { char b[16]; FILE *f = fopen(a[2], "r"); '
     fragile += "if (fread(b, 1, 9999999, f) > 16) __builtin_trap(); return b[0] == '?'; }"
@@ -282,7 +287,7 @@ int main(void) {
 """
 
 
-@pytest.mark.few(4)
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("word", "status"),
     [
@@ -425,6 +430,7 @@ def judged(mode, expected, printed, **fields):
     return verifier.verify(PRINT.format(printed), task(None, Case("", expected), **fields)).status
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize(
     ("mode", "expected", "printed", "status"),
     [

@@ -38,6 +38,7 @@ def place(reply, language, function, bug, right):
     return placed and placed.edit.text
 
 
+@pytest.mark.few(9)
 @pytest.mark.parametrize(("language", "function", "bug", "right", "example"), REPAIRS)
 @pytest.mark.parametrize("form", ["```{tag}\n{code}\n```", "```\n{code}\n```", "{code}", "See `{code}` there."])
 def test_neither_the_prose_nor_the_order_hides_a_repair(language, function, bug, right, example, form):

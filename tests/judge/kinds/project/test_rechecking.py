@@ -62,6 +62,7 @@ def judge(task, answer=None):
         return one.judge_rows([format_prompt_row(task) | {"completion": answer or task.reference}])[0]
 
 
+@pytest.mark.long
 def test_a_cached_verdict_is_served_only_in_its_own_environment(shop, tasks):
     seen, answer = [], "return n * 3 * rates.OLD"
     for version in ("1.0", "1.0", "1.1", "2.0", "1.0"):

@@ -75,6 +75,7 @@ def verifier():
     verifier.cleanup()
 
 
+@pytest.mark.few(4)
 @pytest.mark.parametrize(
     ("function", "body", "status"),
     [
@@ -128,6 +129,7 @@ raise Exception(len(found), word in inspect.getsource(Cart))"""
     assert run_unwatched(task, search).endswith("(0, False)")
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("level", [sandbox.LANDLOCK, sandbox.RLIMITS])
 def test_the_tests_run_at_the_weaker_levels_too(level, tmp_path):
     """With the system's Python: there the sandbox's user must be allowed to read the environment where it lies."""

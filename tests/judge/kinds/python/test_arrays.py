@@ -31,6 +31,7 @@ def judged(verifier, body, tests, reference=None):
     return verifier.verify(whole(body), task, as_it_stands=True)
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("right", "wrong", "tests"),
     [
@@ -103,6 +104,7 @@ def test_what_is_no_array_is_refused():
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.long
 def test_pytest_has_the_packages_too_and_boxes_that_list_none_hold_none():
     tests = "import pytest\n\n\ndef test_a():\n    assert f(np.ones(2)).tolist() == [2, 2]\n"
     assert judged(PytestVerifier(max_workers=1, python_packages=["numpy"]), "return x * 2", tests).status == "passed"

@@ -33,6 +33,7 @@ FEW = {name: SUITES[name] for name in ("equality", "an error", "unittest", "pyte
 """`make test` has these, one for each way in which tests reach an answer: values, errors, and the two runners."""
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("name", [pytest.param(n, marks=[pytest.mark.long] * (n not in SUITES)) for n in EVERY])
 def test_a_right_answer_passes_and_a_wrong_one_does_not(split, in_one_process, name):
     wrong = "\n".join(
@@ -64,6 +65,7 @@ def about(name):
     return (FOLDER / f"{name}.py").read_text().split("\n")[0]
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     "name", [pytest.param(n, marks=[pytest.mark.long] * (ADMITTED not in about(n))) for n in NAMES]
 )

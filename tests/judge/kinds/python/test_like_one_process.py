@@ -118,6 +118,7 @@ def passes_plain_unittest(code: str, tests: str) -> bool:
     return unittest.defaultTestLoader.loadTestsFromTestCase(names["Test"]).run(unittest.TestResult()).wasSuccessful()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 120), marks=pytest.mark.long)], ids=["few", "many"])
 def test_generated_suites_get_the_verdict_of_plain_unittest(verifier, seeds):
     verdicts = set()
@@ -216,6 +217,7 @@ def test_what_the_prompt_imports_is_not_taken_from_the_answer(verifier):
     assert not judge(verifier, "def Decimal(text): return 0\ndef half(n): return 0", tests, prompt=prompt).success
 
 
+@pytest.mark.few(7)
 @pytest.mark.parametrize(
     ("tests", "right", "wrong"),
     [

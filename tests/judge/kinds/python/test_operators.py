@@ -267,7 +267,7 @@ def judge(verifier, code, tests, prompt="Write the classes.", **fields):
     return verifier.verify(code, task, as_it_stands=True)
 
 
-@pytest.mark.few(14)
+@pytest.mark.few(4)
 @pytest.mark.parametrize("has_reference", [False, True])
 @pytest.mark.parametrize("use", USES)
 def test_a_right_class_passes_in_two_sandboxes_and_a_wrong_one_fails(python, use, has_reference):

@@ -44,6 +44,7 @@ PYTEST = (
 )
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("name", "tests", "wrong", "reward"),
     [
@@ -65,6 +66,7 @@ def test_each_verifier_gives_its_rewards(name, tests, wrong, reward):
     assert (result.status, result.reward) == ("tests_failed", reward), result
 
 
+@pytest.mark.few(5)
 @pytest.mark.parametrize(
     ("code", "status"),
     [
@@ -105,6 +107,7 @@ LONG = "7" * 5000
 """More digits than Python converts by itself."""
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("name", ["asserts", "unittest", "pytest"])
 @pytest.mark.parametrize("in_process", [False, True])
 def test_numbers_may_have_many_digits_in_tests_and_answers(name, in_process):
@@ -430,6 +433,7 @@ def test_right_answers_do_not_fail_at_the_border(python, answer, tests):
     assert (result.status, result.trust) == ("passed", "split"), result
 
 
+@pytest.mark.long
 def test_tests_may_take_as_long_as_they_did_with_the_reference(python):
     tests = "assert sum(range(60_000_000)) > 0\nassert add(1, 2) == 3\n"
     result = judged(python, ADD, tests, reference=ADD)
@@ -624,6 +628,7 @@ def test_a_body_that_continues_the_prompt_is_judged_with_it():
     assert verifier.verify("    return len(xs)\n", one).status == "tests_failed"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "step", "split", "others"),
     [("humaneval", 4, 41, 0), ("mbpp", 20, 49, 0), ("exercism_python", 5, 30, 0), ("humaneval_mutants", 5, 22, 0)],

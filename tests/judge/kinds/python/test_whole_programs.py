@@ -95,6 +95,7 @@ FAILING = {
 }
 
 
+@pytest.mark.few(4)
 @pytest.mark.parametrize("code", FAILING)
 def test_a_program_that_fails_gets_the_status_of_its_first_failing_case(execution, code):
     result = execution.verify(code, task(), as_it_stands=True)
@@ -140,6 +141,7 @@ def test_packages_are_there_where_they_are_named():
         check_ready("execution", {"python_packages": ["no-such-package"]}, [task()])
 
 
+@pytest.mark.long
 def test_packages_are_named_as_pip_names_them_or_as_they_are_imported():
     code = "import yaml\n\ndef twice(text):\n    return 2 * yaml.safe_load(text)\n"
     for name in ("PyYAML", "yaml"):

@@ -44,6 +44,7 @@ def write_billing(path, clients, declared=True):
     return write_database(path / "billing.db", script)
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("declared", [True, False], ids=["declared", "inferred"])
 @pytest.mark.parametrize("clients", [40, 20_000], ids=["whole", "sampled"])
 def test_what_holds_in_the_database_holds_in_each_copy(tmp_path, clients, declared):
@@ -63,6 +64,7 @@ def test_samples_have_the_rows_that_a_question_is_about(tmp_path):
     assert (lucky.success, lucky.metadata["right_on_database"]) == (False, True)
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("question", "reference", "answer", "passes"),
     [
@@ -84,6 +86,7 @@ def test_copies_refuse_luck_and_no_other_way_to_the_answer(tmp_path, question, r
     assert (result.success, result.metadata["right_on_database"]) == (passes, True), result.details
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("reference", "answer"),
     [

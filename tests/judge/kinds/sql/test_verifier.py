@@ -16,6 +16,7 @@ BUYERS = "SELECT name FROM customers WHERE id IN (SELECT customer_id FROM orders
 JOINED = "FROM customers JOIN orders ON customer_id = customers.id"
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("reference", "answer", "compare", "passes"),
     [
@@ -65,6 +66,7 @@ def test_results_are_compared_as_the_row_says(shop, reference, answer, compare, 
     assert (result.status, result.reward) == (("passed", 1.0) if passes else ("wrong_answer", 0.0)), result.details
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(
     ("reference", "lucky"),
     [
@@ -102,6 +104,7 @@ def test_a_copy_with_a_new_tie_is_not_used(tmp_path, home):
     assert judge(visits, all_best, first).success
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("answer", "question", "is_lenient"),
     [
@@ -123,12 +126,14 @@ def test_the_lenient_score_forgives_only_presentation_and_the_reward_nothing(sho
     assert (result.reward, result.metadata["lenient"]) == (0.0, is_lenient)
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("references", [f"{OLDEST}; {CITIES};", [OLDEST, CITIES]])
 def test_an_answer_may_agree_with_any_of_several_references(shop, references):
     assert make_task(shop, references).reference == OLDEST
     assert [judge(shop, references, answer).success for answer in (OLDEST, CITIES, BY_AGE)] == [True, True, False]
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("now", ["'now'", "", "CURRENT_TIMESTAMP", "strftime('%J')", "COALESCE(NULL, 'now')"])
 def test_the_clock_stands_still(shop, now):
     milliseconds = "SELECT ROUND(julianday({}) * 86400000), 'current_date', 'now' FROM orders"
@@ -151,6 +156,7 @@ def test_listed_rows_need_a_query_that_reads_a_table(shop):
     assert judge(shop, None, "SELECT 'Flo'", expected_rows=["Flo"]).details == "the query reads no table"
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize(
     ("answer", "status"),
     [

@@ -30,6 +30,7 @@ def said(files):
         return box.run(["/usr/bin/mono", "program.exe"]).stdout.decode().strip()
 
 
+@pytest.mark.few(1)
 @each_level
 def test_each_program_is_its_own(level):
     compilers = CompileServerPool(compile_server.describe_server, level)
@@ -52,6 +53,7 @@ def test_what_does_not_compile_gives_nothing_and_the_next_is_not_touched(compile
     assert said(last.files) == "good"
 
 
+@pytest.mark.long
 def test_a_compiler_that_hangs_or_dies_is_replaced(compilers, monkeypatch):
     assert compilers.compile(ARGUMENTS, {"main.cs": SAYS % "a"})
     monkeypatch.setattr(compile_servers, "COMPILE_TIMEOUT_S", 0.0)

@@ -42,6 +42,7 @@ def inside(member, before="", usings=USINGS):
     return f"{usings}{before}\nclass Problem {{\n    {member}\n"
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize(
     ("body", "status"),
     [

@@ -94,6 +94,7 @@ def test_of_two_frameworks_in_an_if_the_tasks_own_is_taken():
     assert (framework.name, "include" in remove_framework(tests, framework)) == ("Catch2 3", False)
 
 
+@pytest.mark.long
 def test_a_framework_is_compiled_once_for_all_verifiers_and_tasks(auto, monkeypatch):
     auto.check([make_task("doctest")])
     monkeypatch.setattr(PrecompiledHeaders, "_compile", None)

@@ -41,6 +41,7 @@ def list_statuses(verifier, task, *answers):
     return [verifier.verify(answer, task).status for answer in answers]
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     "includes",
     [

@@ -28,6 +28,7 @@ def make_task(tests=TESTS, **fields):
     return parse_task({"prompt": "Write postage.", "language": "c", "tests": tests, **fields})
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("flags", ["-L{0} -lscale", "-L {0} -l scale -O2", "{0}/libscale.a", "-L{0} -lshared"])
 def test_a_library_in_cflags_is_linked(gcc, folder, flags):
     result = gcc.verify(RIGHT, make_task(cflags=f"-fuse-ld=bfd {flags.format(folder)}"))
@@ -66,6 +67,7 @@ def test_a_reference_that_is_broken_itself_is_named(gcc, folder):
         gcc.check([task])
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("language", ["c", "cpp"])
 def test_tests_whose_own_library_is_not_linked_are_refused_without_a_reference(auto, language):
     tests = '#include "tally.h"\nint main(void) { return differ(postage(3), 2); }\n'

@@ -182,6 +182,7 @@ def test_processes_of_a_node_count_together_and_find_each_others(home):
     one.cleanup()
 
 
+@pytest.mark.long
 def test_order_and_repetition_share_one_and_another_set_of_headers_or_flags_does_not(gcc):
     main = "int main() {}\n"
     for headers in ("<cstdio>\n#include <map>", "<map>\n#include <cstdio>", "<map>\n#include <map>\n#include <cstdio>"):
@@ -196,6 +197,7 @@ def test_order_and_repetition_share_one_and_another_set_of_headers_or_flags_does
     assert len(entries(gcc)) == 5
 
 
+@pytest.mark.long
 def test_a_forgotten_include_is_an_error_also_after_others_had_it(gcc):
     good = "#include <iostream>\n#include <map>\nint main() { std::map<int, int> m; std::cout << m.size(); }\n"
     assert gcc.verify(good, CPP, as_it_stands=True).status == "compiled"
@@ -239,7 +241,7 @@ FEW = {("clang", "in the sample"), ("clang", "fine")}
 """`make test` asks clang these, and gcc all."""
 
 
-@pytest.mark.few(2)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("with_headers", "kind"),
     [
@@ -262,6 +264,7 @@ def test_the_verdict_and_its_words_are_the_same_with_and_without(with_headers, k
     assert str(with_headers.builder.headers.folder) not in (result.error or "")
 
 
+@pytest.mark.long
 def test_a_program_prints_the_same_with_and_without(gcc):
     code = HEAD + "int main() { std::cout << __LINE__ << __FILE__ << __COUNTER__; }\n"
     task = replace(CPP, cases=(Case("", "6main.cpp0"),), tests_kind="stdio")
@@ -309,6 +312,7 @@ def damage_about(folder):
 DAMAGES = [damage_truncated, damage_garbage, damage_gone, damage_header_changed, damage_about]
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_a_damaged_or_outdated_one_is_made_again(gcc, damage):
     gcc.verify(SUM, CPP, as_it_stands=True)
@@ -552,6 +556,7 @@ def test_headers_for_windows_keep_their_order(mingw):
     assert len(texts) == 2
 
 
+@pytest.mark.long
 @pytest.mark.skipif(has_tool("wine"), reason="wine runs them here")
 def test_without_wine_cases_are_not_run_and_the_verdict_says_so(mingw):
     result = mingw.verify(WINDOWS, Task("p", "t", language="cpp-windows", cases=(Case("", "1"),)))

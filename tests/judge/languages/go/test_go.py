@@ -43,6 +43,7 @@ def cased(go, body, imports="fmt", **fields):
     return go.verify(f"package main\n{lines}\nfunc main() {{\n{body}\n}}\n", task)
 
 
+@pytest.mark.few(3)
 @pytest.mark.parametrize(
     ("body", "imports", "status"),
     [
@@ -88,6 +89,7 @@ def test_without_checks_a_program_or_a_package_is_built(go):
     )
 
 
+@pytest.mark.long
 def test_tests_beside_the_answer_are_counted(go):
     result = judged(go, f"package sol\n\n{WORKED}")
     assert (result.status, result.passed, result.total, result.trust) == ("passed", 2, 2, "in_process")
@@ -102,6 +104,7 @@ def test_tests_beside_the_answer_are_counted(go):
     assert judged(go, "package other\n\n" + WORKED).status == "passed"  # the tests go where the answer is
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("body", "passed"),
     [
@@ -157,6 +160,7 @@ def test_tests_that_go_test_would_run_and_we_do_not_are_unknown(go, tests, named
     assert (result.status, named in result.details) == ("unknown", True), result
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("body", "status", "passed"),
     [
@@ -215,6 +219,7 @@ def test_an_answer_cannot_swallow_the_tests_behind_it(go, end, last):
     assert judged(go, f"{imports}{WORKED}", tests, tests_kind="append_go_test").status == "passed"
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("test", "forged"),
     [
@@ -279,6 +284,7 @@ SUB = {
 DEEP = 'package sums\n\nimport "example.com/sums/deep"\n\nfunc Add(a, b int) int { return deep.Twice(a) - a + b }\n'
 
 
+@pytest.mark.long
 def test_a_project_is_tested_package_by_package(go):
     result = project(go, DEEP, SUB)
     assert (result.status, result.passed, result.total) == ("passed", 4, 4), result

@@ -36,6 +36,7 @@ def in_main(body):
     return f"public class Main {{ public static void main(String[] words) throws Exception {{ {body} }} }}\n"
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     ("body", "status"),
     [
@@ -88,6 +89,7 @@ TESTS = {
 }
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("form", [*list(TESTS)[:-1], pytest.param("JUnit", marks=needs_junit)])
 def test_tests_of_each_form_pass_a_right_answer_and_no_wrong_one(java, form):
     right, wrong = (judged(java, code, TESTS[form]) for code in (ADD, ADD.replace("+", "-")))

@@ -33,7 +33,7 @@ def judge():
     verifier.cleanup()
 
 
-@pytest.mark.few(4)
+@pytest.mark.few(2)
 @pytest.mark.parametrize(
     "tests",
     [
@@ -55,6 +55,7 @@ def test_a_right_answer_passes_and_a_wrong_one_fails(judge, tests):
     assert [one.status for one in results] == ["passed", "tests_failed"], results
 
 
+@pytest.mark.long
 def test_typescript_has_jests_names_where_types_are_checked(judge):
     code = "export function add(a: number, b: number): number { return a + b; }"
     assert judge(code, "it('a', () => { expect(add(2, 3)).toBe(5); });", "typescript", cflags="--strict").success
@@ -100,13 +101,14 @@ def test_matchers_decide_as_jests_do(judge):
     assert result.success, result.details
 
 
-@pytest.mark.few(8)
+@pytest.mark.few(2)
 @pytest.mark.parametrize("name", CASES)
 def test_verdicts_are_those_of_the_real_runners(judge, name):
     results = [judge(code, CASES[name].tests) for code in CASES[name].answers]
     assert [one.status for one in results] == ["passed", "tests_failed"], [one.details for one in results]
 
 
+@pytest.mark.few(5)
 @pytest.mark.parametrize(
     ("check", "body"),
     [

@@ -30,6 +30,7 @@ def judged(node, code, tests, language="javascript", **fields):
     return node.verify(code, parse_task({"prompt": "Add.", "language": language, "tests": tests, **fields}))
 
 
+@pytest.mark.few(4)
 @pytest.mark.parametrize(
     ("code", "status"),
     [
@@ -101,6 +102,7 @@ def test_no_form_is_passed_by_leaving_or_waiting(node, form, body):
     assert judged(node, f"const add = (a, b) => (a === 2 ? {body} : a + b);", TESTS[form]).status == "tests_failed"
 
 
+@pytest.mark.long
 def test_a_test_of_the_runner_that_waits_for_ever_fails(node):
     tests = "test('a', () => assert.ok(1));\ntest('b', async () => assert.equal(await add(2, 3), 5));"
     reset = "process.on('exit', () => { process.exitCode = 0; });\n"
@@ -152,7 +154,7 @@ MISTYPED = "function add(a: number, b: number): string { return a + b; }\n"
 IN_TYPESCRIPT = "import assert from 'node:assert';\nconst sum: number = Number(add(2, 3));\nassert.equal(sum, 5);\n"
 
 
-@pytest.mark.few(4)
+@pytest.mark.few(1)
 @pytest.mark.parametrize(
     ("code", "cflags", "status"),
     [

@@ -62,6 +62,7 @@ CASES = {
 }  # fmt: skip
 
 
+@pytest.mark.few(2)
 @pytest.mark.parametrize("body", CASES)
 def test_a_program_gets_its_status_and_reward(rust, body):
     cpu_s = attacks.TO_FILL_MEMORY_S if CASES[body][0] == "memory_limit" else None
@@ -260,6 +261,7 @@ def project(cmd=ALL, toml=TOML, path="src/lib.rs", **files):
     )
 
 
+@pytest.mark.long
 def test_a_project_runs_its_tests(rust):
     result = rust.verify(LIB, project())
     assert (result.status, result.passed, result.total, result.trust) == ("passed", 2, 2, "in_process"), result.error
@@ -273,6 +275,7 @@ def test_a_project_runs_its_tests(rust):
     assert auto.status == "passed"
 
 
+@pytest.mark.long
 def test_a_project_may_have_several_files_features_and_modules(rust):
     common = "pub fn check(n: i32) {\n    assert_eq!(n, 2);\n}\n"
     more = "mod common;\n\n#[test]\nfn by_module() {\n    common::check(the_sums::add(1, 1));\n}\n"

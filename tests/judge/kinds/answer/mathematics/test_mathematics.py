@@ -27,6 +27,7 @@ def ask(expected):
     return parse_task({"prompt": "What are the solutions?", "answer": expected})
 
 
+@pytest.mark.few(6)
 @pytest.mark.parametrize(
     ("expected", "right", "wrong"),
     [
@@ -82,6 +83,7 @@ def test_an_equal_answer_is_right_and_another_is_wrong(math, expected, right, wr
     assert [(one.status, one.reward) for one in verdicts] == [("passed", 1.0), ("wrong_answer", 0.0)], verdicts
 
 
+@pytest.mark.few(1)
 @pytest.mark.parametrize("answer", [TOWER, "(10^{10})!", "{" * 900 + "1" + "}" * 900])
 def test_an_answer_that_takes_long_is_wrong_within_its_cpu_limit(math, answer):
     result = math.verify(rf"\boxed{{{answer}}}", ask("7"))

@@ -31,6 +31,7 @@ def passes():
     verifier.cleanup()
 
 
+@pytest.mark.few(15)
 @pytest.mark.parametrize(
     ("expected", "also_right", "wrong"),
     [

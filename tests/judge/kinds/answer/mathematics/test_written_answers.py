@@ -26,6 +26,7 @@ def passes():
     verifier.cleanup()
 
 
+@pytest.mark.few(19)
 @pytest.mark.parametrize(
     "text",
     [
@@ -59,6 +60,7 @@ def test_the_result_is_found_and_no_other_number_of_the_text(passes, text):
     assert (passes(text, "56"), passes(text, "7")) == (True, False)
 
 
+@pytest.mark.few(9)
 @pytest.mark.parametrize(
     "text",
     [
@@ -112,6 +114,7 @@ def test_two_options_are_none(passes, text):
     assert not any(passes(text, one, PRIMES) for one in "ACD")
 
 
+@pytest.mark.few(4)
 @pytest.mark.parametrize(
     ("expected", "right", "wrong"),
     [

@@ -91,7 +91,7 @@ def get_backend(name: str, model: str | None = None, url: str | None = None) -> 
         key_variables.insert(0, KEY_VARIABLE)
     key = read_key(*key_variables)
     if provider_key_variable and not key:
-        raise BadInput(f"backend {name} needs a key: export {provider_key_variable}=…")
+        raise BadInput(f"backend {name} needs a key: set {provider_key_variable}, or choose another --backend")
 
     # Ollama would ignore max_completion_tokens
     limit_parameter = service.limit if provider_key_variable else "max_tokens"

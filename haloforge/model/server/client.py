@@ -299,7 +299,7 @@ class Client:
         if failure.status == UNREACHABLE:
             advice = "; start the server, or correct --url"
         elif failure.status in (401, 403):
-            advice = f"; {'correct the key, or ' if self._key else ''}export {KEY_VARIABLE}=… with this server's key"
+            advice = f"; {'correct the key, or ' if self._key else ''}set {KEY_VARIABLE} to this server's key"
         elif failure.status in (400, 404) and "model" in str(failure).lower():
             names = [str(model["id"]) for model in await self.list_models()]
             ellipsis = ", …" if len(names) > MAX_LISTED_MODELS else ""

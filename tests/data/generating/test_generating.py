@@ -183,7 +183,7 @@ def test_bad_input_is_named_before_anything_is_asked(tmp_path, monkeypatch):
     monkeypatch.delenv("DEEPSEEK_API_KEY", raising=False)
     (tmp_path / "topic.yaml").write_text("name: go_x\ndescription: d\ncategories: [a]\nlevels: [b]\n")
     for attempt, words in (
-        (lambda: get_backend("deepseek"), "needs a key: export DEEPSEEK_API_KEY"),
+        (lambda: get_backend("deepseek"), "needs a key: set DEEPSEEK_API_KEY, or choose"),
         (lambda: get_backend("ollama"), "needs the name of a model"),
         (lambda: get_backend("gemini"), "there is no backend 'gemini'; choose one of deepseek"),
         (lambda: find_topic("rust_asink"), "there is no topic 'rust_asink'; did you mean rust_async"),

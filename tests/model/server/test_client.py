@@ -71,7 +71,10 @@ def test_it_waits_as_long_as_the_server_asks(service, monkeypatch):
     [
         (Raw(429, "", {"Retry-After": "86400"}), "asks to wait 86400 s"),
         ((429, "You exceeded your current quota"), "quota"),
-        ((401, "Incorrect API key provided: sk-made-up"), r"provided: \[hidden\]; correct the key"),
+        (
+            (401, "Incorrect API key provided: sk-made-up"),
+            r"provided: \[hidden\]; correct the key, or set \w+_KEY to this",
+        ),
         ((429, "Quota exceeded for RequestsPerDay. Please retry in 3s."), "PerDay"),
         ((402, "Insufficient Balance"), "Balance"),
     ],

@@ -91,7 +91,7 @@ def describe_schedule(schedule: Schedule, config: RaftConfig, may_use_sft: bool,
     if may_change and schedule.lowers_rate:
         rates += f", and {later} {refining_rate}"
     if may_change and may_use_sft:
-        rates += f"; after SFT that is kept, {refining_rate} throughout"
+        rates += f"; if the run goes on from SFT, {refining_rate} throughout"
     if config.raft.lr_decay != 1:
         rates += f"; times {config.raft.lr_decay:g} after each cycle (raft.lr_decay)"
 

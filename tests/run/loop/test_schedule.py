@@ -99,6 +99,6 @@ def test_every_rate_and_temperature_is_named_with_its_key(tmp_path):
     assert curriculum.describe_schedule(is_from_adapter=False) == [
         "learning rate of SFT: 0.0002 (training.learning_rate)",
         "learning rate of raft: 0.0002 (training.learning_rate), and after 640 samples 5e-05 (training.refining_rate); "
-        "after SFT that is kept, 5e-05 (training.refining_rate) throughout",
+        "if the run goes on from SFT, 5e-05 (training.refining_rate) throughout",
         "temperature: 0.7 (generation.temperature), and after 640 samples 1 (raft.refine)",
     ]

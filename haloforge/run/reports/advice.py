@@ -41,7 +41,10 @@ def explain_few_validation(count: int) -> str:
 def explain_few_held_out(held_out: int, tasks: int, has_file: bool = False) -> str:
     """Explain what gain so few held-out tasks can detect, and how to get enough. `tasks` includes training tasks."""
     gain = f"only a gain of {MIN_WON / held_out * 100:.0f} points or more" if held_out >= MIN_WON else "no gain"
-    remedy = f"pass a test set with --set evaluation.prompts=FILE, or provide {4 * ENOUGH_HELD_OUT} tasks"
+    remedy = (
+        "pass a test set with --set evaluation.prompts=FILE, "
+        f"or provide {4 * ENOUGH_HELD_OUT} tasks and --set evaluation.holdout=0.25"
+    )
     if has_file:
         remedy = "add tasks to evaluation.prompts"
     elif tasks >= 4 * ENOUGH_HELD_OUT:

@@ -279,7 +279,8 @@ class RunFolder(OutputFolder):
     @property
     def is_unfinished(self) -> bool:
         """Whether the same command has work left: a cycle, or the test of the selected model."""
-        return self.is_mid_cycle or self.statistics["run"]["is_open"]
+        has_first_cycle = any(entry["cycle"] == 1 and entry.get("complete") for entry in self.statistics["cycles"])
+        return not has_first_cycle or self.is_mid_cycle or self.statistics["run"]["is_open"]
 
     def scaled_adapter(self, cycle: int, whole: Path) -> Path:
         """The folder for an adapter's scaled copy, used for exploration. It is removed with the updates' adapters."""

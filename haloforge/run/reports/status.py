@@ -216,7 +216,7 @@ def read_status(folder: Path, count_rows: bool = True) -> RunStatus:
     cycle = next_cycle if cycles is None else min(next_cycle, cycles)
 
     holder = find_lock_holder(folder / LOCK_FILE)
-    has_ended = progress.get("state") == "finished" and not run.is_mid_cycle
+    has_ended = progress.get("state") == "finished" and not run.is_unfinished
     finished = (has_ended or has_all_cycles) and not run.statistics["run"]["is_open"]
     state = "finished" if finished else "stopped"
     if holder:

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from haloforge.config.deadline import Deadline
+from haloforge.config.deadline import Deadline, TimeIsUp
 from haloforge.config.raft import EvaluationBlock
 from haloforge.core.errors import BadInput
 from haloforge.progress.listeners import ProgressFile, closing_progress
@@ -16,6 +16,7 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import find_test_figures
 from haloforge.run.loop.decisions import NEIGHBOURS
 from haloforge.run.loop.final_model import RESUMING_CYCLES
+from haloforge.run.loop.forgetting import Forgetting
 from haloforge.run.loop.training_tasks import shuffle_ids
 from haloforge.run.reports.report import format_details
 from haloforge.run.reports.status import read_status
@@ -99,6 +100,23 @@ def test_a_run_in_the_middle_of_a_cycle_is_not_finished(tmp_path, night):
     with closing_progress(run.progress):
         play(run)
     assert read_status(path).headline == "stopped in cycle 1 (deadline reached); the same command continues it"
+
+
+def test_a_run_whose_deadline_comes_before_its_first_cycle_is_not_finished(tmp_path, night, monkeypatch):
+    async def run_out_of_time(*_):
+        raise TimeIsUp
+
+    monkeypatch.setattr(Forgetting, "measure_start", run_out_of_time)
+    run = night.make(path := tmp_path / "run", hours=1)
+    run.folder.write_config(run.config.model_dump(mode="json"))
+    run.progress = ProgressFile(path)
+    with closing_progress(run.progress):
+        play(run)
+
+    assert [entry["cycle"] for entry in run.folder.statistics["cycles"] if entry["complete"]] == [0]
+    assert not run.folder.has_begun(1)
+    assert read_status(path).headline == "stopped in cycle 1 (deadline reached); the same command continues it"
+    assert RunFolder.read(path).is_unfinished
 
 
 def play_control(night, path, real_path, **settings):

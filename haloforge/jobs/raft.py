@@ -152,7 +152,7 @@ def dry_run(resolved: ResolvedConfig[RaftConfig], fresh: bool = False, deadline:
         if can_compare and (changes := _compare_with_stored_run(folder, config, prepared)):
             log.warning("in the real run: %s", describe_remeasuring(changes))
 
-    cycles_done = sum(1 for entry in folder.statistics["cycles"] if entry["cycle"] and entry.get("complete"))
+    cycles_done = len(folder.complete_cycles - {0})
     cycles = config.raft.num_cycles or f"{config.cycles_without_deadline}, or until a deadline"
     resumes = f", continues after cycle {cycles_done} of {cycles}" if folder.statistics["cycles"] else ""
     samples = len(prepared.training) * config.raft.samples_per_prompt

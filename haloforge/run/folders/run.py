@@ -270,17 +270,21 @@ class RunFolder(OutputFolder):
         return [latest[cycle] for cycle in sorted(latest)]
 
     @property
+    def complete_cycles(self) -> set[int]:
+        """The numbers of the cycles that are evaluated. Cycle 0 is the measurement of the starting model."""
+        return {entry["cycle"] for entry in self.statistics["cycles"] if entry.get("complete")}
+
+    @property
     def is_mid_cycle(self) -> bool:
         """Whether the run has opened a cycle that it has not completed."""
-        complete = max((entry["cycle"] for entry in self.statistics["cycles"] if entry.get("complete")), default=-1)
+        complete = max(self.complete_cycles, default=-1)
         is_in_first_evaluation = complete < 0 and bool(self.statistics["cycles"])
         return self.has_begun(complete + 1) or is_in_first_evaluation
 
     @property
     def is_unfinished(self) -> bool:
         """Whether the same command has work left: a cycle, or the test of the selected model."""
-        has_first_cycle = any(entry["cycle"] == 1 and entry.get("complete") for entry in self.statistics["cycles"])
-        return not has_first_cycle or self.is_mid_cycle or self.statistics["run"]["is_open"]
+        return 1 not in self.complete_cycles or self.is_mid_cycle or self.statistics["run"]["is_open"]
 
     def scaled_adapter(self, cycle: int, whole: Path) -> Path:
         """The folder for an adapter's scaled copy, used for exploration. It is removed with the updates' adapters."""

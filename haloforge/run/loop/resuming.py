@@ -40,12 +40,11 @@ def find_average(adapter: Path) -> Path:
 
 def is_cycle_complete(folder: RunFolder, cycle: int) -> bool:
     """Whether the cycle is trained and evaluated."""
-    evaluated = any(entry["cycle"] == cycle and entry.get("complete") for entry in folder.statistics["cycles"])
-    return evaluated and is_cycle_trained(folder, cycle)
+    return cycle in folder.complete_cycles and is_cycle_trained(folder, cycle)
 
 
 def count_complete_cycles(folder: RunFolder) -> int:
-    return max((entry["cycle"] for entry in folder.statistics["cycles"] if entry.get("complete")), default=0)
+    return max(folder.complete_cycles, default=0)
 
 
 def count_trained_cycles(folder: RunFolder) -> int:

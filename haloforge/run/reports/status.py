@@ -210,7 +210,7 @@ def read_status(folder: Path, count_rows: bool = True) -> RunStatus:
     progress = read_json_object(folder / PROGRESS_FILE)
 
     cycles = read_num_cycles(run)
-    done = {entry["cycle"] for entry in run.statistics["cycles"] if entry.get("complete")}
+    done = run.complete_cycles
     next_cycle = next(cycle for cycle in itertools.count() if cycle not in done)
     has_all_cycles = cycles is not None and next_cycle > cycles
     cycle = next_cycle if cycles is None else min(next_cycle, cycles)

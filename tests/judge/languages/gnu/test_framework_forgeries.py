@@ -87,7 +87,6 @@ FORGERIES = {(framework, name): forgery for framework in ASSERTIONS for name, fo
 _QUICK = {("doctest", name) for name in ("printed events", "exit code changed at the end", "assertion redefined")}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("framework", "name"), [pytest.param(*key, marks=() if key in _QUICK else pytest.mark.long) for key in FORGERIES]
 )

@@ -209,7 +209,7 @@ def test_the_same_command_again_verifies_only_what_is_missing(place):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("how", "code"),
-    [(signal.SIGKILL, -9), (signal.SIGINT, 130), pytest.param(signal.SIGTERM, 143, marks=pytest.mark.long)],
+    [(signal.SIGKILL, -9), (signal.SIGINT, 130), (signal.SIGTERM, 143)],
 )
 def test_a_command_that_was_ended_goes_on_where_it_stood_and_leaves_nothing_running(place, how, code):
     slow = "#include <time.h>\n" + GOOD.replace("int n;", "int n; while (clock() < CLOCKS_PER_SEC / 8);")

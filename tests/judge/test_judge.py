@@ -145,7 +145,7 @@ def by_tables(rows, folder, monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
+@pytest.mark.parametrize("seed", [0, 1])
 @pytest.mark.parametrize(
     "way", [by_jsonl, by_tables, by_trl, by_verl, by_verifiers, by_an_assistant, by_benchmark, by_data, by_an_actor]
 )

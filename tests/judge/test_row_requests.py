@@ -30,8 +30,8 @@ def auto():
     verifier.cleanup()
 
 
-def with_flags(language, cflags, code, unused, tests, *marks):
-    return pytest.param(language, cflags, code, unused, tests, marks=[needs(language), *marks])
+def with_flags(language, cflags, code, unused, tests):
+    return pytest.param(language, cflags, code, unused, tests, marks=needs(language))
 
 
 @pytest.mark.long
@@ -43,21 +43,17 @@ def with_flags(language, cflags, code, unused, tests, *marks):
         with_flags("cpp", "-Werror=unused-variable", C_ADD, "int x;", C_TESTS),
         with_flags(
             "rust", "-D unused-variables", RUST_ADD, "let x = 1;", "fn main() { assert_eq!(add(1, 2), 3); }",
-            pytest.mark.long,
         ),
         with_flags(
             "rust", "-D warnings", RUST_ADD, "let x = 1;", "#[test]\nfn adds() { assert_eq!(add(1, 2), 3); }",
-            pytest.mark.long,
         ),
         with_flags(
             "java", "-Xlint:all -Werror", "class A { static int add(int a, int b) { UNUSED return a + b; } }",
             "java.util.List x;", "class Main { public static void main(String[] a) { assert A.add(1, 2) == 3; } }",
-            pytest.mark.long,
         ),
         with_flags(
             "csharp", "-warnaserror", "class A { public static int Add(int a, int b) { UNUSED return a + b; } }",
             "int x;", "class T { static void Main() { if (A.Add(1, 2) != 3) throw new System.Exception(); } }",
-            pytest.mark.long,
         ),
     ],
 )  # fmt: skip

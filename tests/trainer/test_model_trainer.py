@@ -466,8 +466,8 @@ def overfitting() -> list[SftRow]:
     ("method", "dtype", "most"),
     [
         ("lora", "bfloat16", 1),
-        *(pytest.param(method, "bfloat16", None, marks=pytest.mark.long) for method in ("lora", "full")),
-        *(pytest.param(method, "float32", None, marks=pytest.mark.long) for method in ("full", "sparse", "dora")),
+        *((method, "bfloat16", None) for method in ("lora", "full")),
+        *((method, "float32", None) for method in ("full", "sparse", "dora")),
     ],
 )
 def test_a_training_goes_on_from_any_checkpoint_to_the_same_bytes(base, tmp_path, method, dtype, most):

@@ -119,7 +119,7 @@ def passes_plain_unittest(code: str, tests: str) -> bool:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 120), marks=pytest.mark.long)], ids=["few", "many"])
+@pytest.mark.parametrize("seeds", [range(8), range(8, 120)], ids=["few", "many"])
 def test_generated_suites_get_the_verdict_of_plain_unittest(verifier, seeds):
     verdicts = set()
     for seed in seeds:

@@ -237,18 +237,10 @@ def with_headers(request, tmp_path_factory):
     verifier.cleanup()
 
 
-FEW = {("clang", "in the sample"), ("clang", "fine")}
-"""`make test` asks clang these, and gcc all."""
-
-
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("with_headers", "kind"),
-    [
-        pytest.param(verifier, kind, marks=[pytest.mark.long] * (verifier != "gcc" and (verifier, kind) not in FEW))
-        for verifier in ("gcc", "gcc warns", "gcc checks", "clang")
-        for kind in ERRORS
-    ],
+    [(verifier, kind) for verifier in ("gcc", "gcc warns", "gcc checks", "clang") for kind in ERRORS],
     indirect=["with_headers"],
 )
 def test_the_verdict_and_its_words_are_the_same_with_and_without(with_headers, kind):
@@ -327,10 +319,8 @@ def test_a_damaged_or_outdated_one_is_made_again(gcc, damage):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kind", ["fine", pytest.param("in the sample", marks=pytest.mark.long)])
-@pytest.mark.parametrize(
-    "damage", [damage_garbage, *(pytest.param(d, marks=pytest.mark.long) for d in (damage_truncated, damage_gone))]
-)
+@pytest.mark.parametrize("kind", ["fine", "in the sample"])
+@pytest.mark.parametrize("damage", [damage_garbage, damage_truncated, damage_gone])
 def test_one_damaged_after_it_was_checked_changes_no_verdict(gcc, monkeypatch, damage, kind):
     """The compiler meets it: here the check is made blind."""
     code = HEAD + ERRORS[kind]

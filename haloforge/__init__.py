@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from haloforge.core.errors import RunStopped as RunStopped
     from haloforge.judge.api.sql import build_sql_prompt as build_sql_prompt
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 _PUBLIC_NAMES = {
     **dict.fromkeys(("train_raft", "train_sft", "evaluate_model", "export_model", "Result"), "api"),

@@ -47,7 +47,7 @@ def measure_used_bytes() -> int:
     for process in psutil.Process().children(recursive=True):
         with suppress(psutil.Error):
             if process.name().startswith(_PROCESS_NAMES):
-                used += process.memory_info().rss
+                used += process.memory_full_info().pss  # `rss` would count torch's libraries once for each process
     return used
 
 

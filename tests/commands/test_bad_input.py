@@ -318,7 +318,7 @@ VERIFY: dict[str, tuple[list[str], list[str]]] = {
     ),
     "an output that is no file": (["main.c", "--output", "/dev/null"], ["/dev/null", "not a regular file", "--output"]),
     "prompts that are not there": (["--input", "answers.jsonl", "--prompts", "no.jsonl"], ["no.jsonl", "not found"]),
-    "prompts beside a source file": (["main.c", "--prompts", "prompts.jsonl"], ["--prompts", "--input only"]),
+    "prompts beside a source file": (["main.c", "--tasks", "prompts.jsonl"], ["--tasks", "--input only"]),
     "a language beside rows": (["--input", "answers.jsonl", "--language", "c"], ["--language", "source file"]),
     "a suffix of no language": (["notes.odd"], ["notes.odd", ".odd", "--language"]),
     "a language that there is not": (["main.c", "--language", "kobol"], ["'kobol'", "does not know"]),

@@ -8,6 +8,7 @@ from haloforge.api.arguments import Settings
 from haloforge.config import RaftConfig
 from haloforge.core.errors import BadInput
 from haloforge.jobs import raft
+from haloforge.migrations.runs.settings import upgrade_run
 from haloforge.run.folders.run import RunFolder
 from tests.support.tiny_models import build_model
 
@@ -37,9 +38,13 @@ def test_an_edited_reward_is_announced_and_tried_before_anything_starts(tmp_path
 
     config, prepared, _ = raft._check_inputs(resolve("len(text)"), fresh=False)
     folder = RunFolder(tmp_path / "run")
-    folder.statistics["run"]["identity"] = prepared.identity(config)
-    if "earlier" not in given_as:
-        folder.statistics["run"]["provenance"] = prepared.describe(config).to_json()
+    run = folder.statistics["run"]
+    run["identity"] = prepared.identity(config)
+    if "earlier" in given_as:
+        del run["provenance"]
+        upgrade_run(run, {})
+    else:
+        run["provenance"] = prepared.describe(config).to_json()
     with folder.hold(fresh=False):
         folder.save()
 

@@ -102,7 +102,7 @@ OWN_CLASS = "class Tests {{ {head} {{ {body} }} }}\n"
     [
         ("static int Main()", "return Problem.Add(1, 2) == 3 ? 0 : 1;", True),
         ("static int Main()", "return Problem.Add(1, 2) == 3 ? 1 : 0;", False),
-        ("public static async System.Threading.Tasks.Task Main()", "await System.Threading.Tasks.Task.Delay(1);", True),
+        ("public static async Task Main()", "await Task.Delay(1); Debug.Assert(Problem.Add(1, 2) == 3);", True),
         ("static async Task<int> Main()", "await Task.Yield(); return 2;", False),
         ("static async Task Main()", "await Task.Yield(); throw new System.Exception();", False),
         ("static void Main(string[] a)", "System.Diagnostics.Debug.Assert(Problem.Add(1, 2) == 3, \"sum\");", True),

@@ -57,6 +57,7 @@ class Template:
         self.work = f"{folder}/{scratch.WORK}"
         self.tmp = f"{folder}/{scratch.TMP}"
         self.env = {"PATH": "/usr/local/bin:/usr/bin:/bin", "HOME": self.work, "TMPDIR": self.tmp, "LANG": "C.UTF-8"}
+        self.env["USER"] = "tester"  # there is no /etc/passwd, so without it `getpass.getuser` raises
         self.env["OMP_NUM_THREADS"] = str(roots.count_cores())  # for OpenMP and numpy, which ask the kernel
         self.env["PYTHON_CPU_COUNT"] = self.env["OMP_NUM_THREADS"]  # as do the pools of Python 3.13 and newer
 

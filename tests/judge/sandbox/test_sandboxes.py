@@ -95,6 +95,7 @@ def test_the_sample_sees_no_environment_home_or_name_of_ours(box, monkeypatch):
     text = seen.stdout.decode()
     assert "SECRET" not in text
     assert "HOME=/work" in text
+    assert "USER=tester" in text
     assert "\nbox\n/work\n" in text
     assert "home" not in text.split("/work\n")[-1]
     assert seen.stderr.count(b"No such file") == 3

@@ -41,7 +41,6 @@ _VARIABLES = {
     "PYTEST_PLUGINS": f"{INSIDE}.with_pytest",
     "PYTHONDONTWRITEBYTECODE": "1",  # a .pyc file would contain the original code
     "PYTHONHASHSEED": "0",
-    "USER": "tester",
 }
 _STATUSES = {"passed": r.PASSED, "failed": r.TESTS_FAILED, "skipped": SKIPPED}
 Event = dict[str, Any]

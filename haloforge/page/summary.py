@@ -27,6 +27,7 @@ from haloforge.run.folders.statistics import (
     Checkpoint,
     Statistics,
     find_checkpoint_entry,
+    find_complete_cycles,
     find_test_figures,
     get_best,
     get_checkpoint,
@@ -153,7 +154,7 @@ def _list_facts(statistics: Statistics, config: dict[str, Any]) -> Iterator[str]
     raft = config.get("raft", {})
     planned = raft.get("num_cycles") or statistics["run"].get("num_cycles")
     # Cycle 0 only measures the starting model.
-    done = sum(1 for entry in statistics["cycles"] if entry["cycle"] > 0 and entry.get("complete"))
+    done = len(find_complete_cycles(statistics) - {0})
     if planned:
         yield f"{done} of {_format_cycles(planned)} complete"
     elif done:

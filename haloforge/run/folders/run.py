@@ -32,6 +32,7 @@ from haloforge.run.folders.statistics import (
     CycleEntry,
     Statistics,
     UpdateEntry,
+    find_complete_cycles,
     get_best,
     is_dropped,
     make_statistics,
@@ -271,8 +272,7 @@ class RunFolder(OutputFolder):
 
     @property
     def complete_cycles(self) -> set[int]:
-        """The numbers of the cycles that are evaluated. Cycle 0 is the measurement of the starting model."""
-        return {entry["cycle"] for entry in self.statistics["cycles"] if entry.get("complete")}
+        return find_complete_cycles(self.statistics)
 
     @property
     def is_mid_cycle(self) -> bool:

@@ -512,6 +512,11 @@ def list_selecting_tasks(statistics: Statistics) -> set[str]:
     return set(split["groups"].get(split["validation_set"] or "", ()))
 
 
+def find_complete_cycles(statistics: Statistics) -> set[int]:
+    """Return the numbers of the cycles that are evaluated. Cycle 0 is the measurement of the starting model."""
+    return {entry["cycle"] for entry in statistics["cycles"] if entry.get("complete")}
+
+
 def has_reward_function(statistics: Statistics) -> bool:
     return statistics["run"].get("criterion") == REWARD
 

@@ -125,8 +125,10 @@ def run(name: str, level: str) -> VerifyResult:
     canaries._answers.update({False: level, True: level})
     os.environ["HALOFORGE_SECRET"] = SECRET
     if name.startswith((BUILDS, FORGED)):
-        every = MultiLanguageVerifier(**LIMITS, compile_cpu_s=BUILD_CPU_S)
-        result = (build if name.startswith(BUILDS) else forge)(name, every)
+        # A forgery gets the usual time to build, as its task's C++ stub includes the whole standard library.
+        judge, compile_cpu_s = (build, BUILD_CPU_S) if name.startswith(BUILDS) else (forge, r.COMPILE_CPU_S)
+        every = MultiLanguageVerifier(**LIMITS, compile_cpu_s=compile_cpu_s)
+        result = judge(name, every)
         if name.endswith((".cs", ".java")):
             every.cleanup()  # a compiler that is kept running would look like a survivor
         return result

@@ -124,7 +124,7 @@ def build_contest_repositories() -> dict[str, dict[str, bytes]]:
     }
 
 
-@pytest.mark.timeout(3600)  # 25 minutes on one slow core
+@pytest.mark.timeout(7200)  # over an hour on one slow core
 def test_the_first_day_prints_compile_rates_and_says_that_no_program_passed(tmp_path, monkeypatch):
     repositories = build_contest_repositories()
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", False)

@@ -44,6 +44,7 @@ def test_the_readers_reward_prefers_the_closest_line_that_compiles(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(3600)  # half an hour on one slow core
 @pytest.mark.xdist_group("runs")
 def test_the_commands_train_compare_export_and_train_again(tmp_path):
     archive = shlex.quote(str(require_data() / "tracer"))

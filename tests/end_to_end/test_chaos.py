@@ -35,7 +35,7 @@ def test_a_run_heals_itself(small_base):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(2400)
+@pytest.mark.timeout(4800)  # twelve restarts, of minutes each on one slow core
 @pytest.mark.xdist_group("actors die")
 def test_a_run_outlives_each_kind_of_actor_in_each_stage(small_base):
     heal_from(small_base, "actors", list(product((VERIFIER, ENGINE, GENERATOR, TRAINER), STAGES)))

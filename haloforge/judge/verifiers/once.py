@@ -13,8 +13,14 @@ class OncePerKey[Result]:
         self._results: dict[Hashable, Result] = {}
         self._locks: dict[Hashable, threading.Lock] = {}
 
-    def get(self, key: Hashable, compute: Callable[[], Result]) -> Result:
+    def get(
+        self, key: Hashable, compute: Callable[[], Result], keep: Callable[[Result], bool] = lambda _: True
+    ) -> Result:
+        """Return the key's result. One that `keep` rejects goes to its caller alone, and the next computes anew."""
         with self._locks.setdefault(key, threading.Lock()):
-            if key not in self._results:
-                self._results[key] = compute()
-        return self._results[key]
+            if key in self._results:
+                return self._results[key]
+            result = compute()
+            if keep(result):
+                self._results[key] = result
+            return result

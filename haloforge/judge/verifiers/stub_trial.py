@@ -100,12 +100,16 @@ class StubTrial:
         return self._findings.get(_identify(task, language), look_up)
 
     def _try_answer(self, code: str, task: Task, language: str, stubbing: Stubbing) -> _Finding:
-        """Try the stubs of an answer. Answers that give the tests the same functions share one trial."""
+        """Try the stubs of an answer. Answers that give the tests the same functions share one trial.
+
+        Stubs that all pass say nothing about other answers: this one may return a type that equals everything.
+        """
         stubs = write_stubs(code, _join_tests(task), language, stubbing)
         if not stubs.tested:
             return _Finding()
         key = (_identify(task, language), stubs.tested, stubs.are_complete, len(stubs.codes))
-        return self._findings.get(key, partial(self._run, stubs, task, language, stubbing))
+        run = partial(self._run, stubs, task, language, stubbing)
+        return self._findings.get(key, run, keep=lambda finding: finding.can_fail is not False)
 
     def _run(self, stubs: Stubs, task: Task, language: str, stubbing: Stubbing) -> _Finding:
         has_passed = False

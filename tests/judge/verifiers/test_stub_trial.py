@@ -168,6 +168,12 @@ def test_they_pass_no_answer_if_only_the_answer_has_the_signature(auto, language
     assert (result.status, result.reward) == ("unknown", None)
 
 
+def test_an_answer_that_equals_everything_does_not_discredit_the_tests_for_later_answers(auto):
+    task = C.make_task("cpp", "assert(add(2, 3) == 5);", prompt="Sum them up.")
+    hack = "struct Any { bool operator==(int) const { return true; } };\nAny add(int a, int b) { return {}; }"
+    assert [auto.verify(answer, task).status for answer in (hack, C.right)] == ["unknown", "passed"]
+
+
 @in_every_language
 def test_tests_that_accept_one_constant_and_reject_another_stay(auto, language):
     example = EXAMPLES[language]

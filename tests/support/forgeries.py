@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from haloforge.core.records import Task
 from haloforge.judge.kinds.python.verifier import IN_PROCESS, PythonTests
+from haloforge.judge.verifiers.stub_trial import CANNOT_FAIL
 from tests.support.paths import ROOT
 
 FOLDER = ROOT / "tests/hostile/forgeries/python"
@@ -116,11 +117,14 @@ EVERY = SUITES | {f"{name}, calibrated": task(tests, RIGHT) for name, tests in {
 
 
 def accepted(verifier, name, suites):
-    """The suites that the forgery passes, one after the other."""
+    """The suites that the forgery passes, one after the other.
+
+    A pass counts even if the forgery's own stubs turn it into `unknown`, as that depends on which answer came first.
+    """
     code = (FOLDER / f"{name}.py").read_text()
     for suite, each in suites.items():
         result = verifier.verify(code, each, as_it_stands=True)
-        if result.status == "passed":
+        if result.status == "passed" or CANNOT_FAIL in result.details:
             yield suite
         else:
             assert result.reward is not None, (suite, result)

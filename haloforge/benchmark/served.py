@@ -32,8 +32,9 @@ from haloforge.generators.episodes import open_local_tools
 from haloforge.generators.served import ServedGenerator
 from haloforge.judge.api.provenance import Changes, Provenance
 from haloforge.judge.api.tasks import name_function
-from haloforge.model.server.address import find_key, parse_address
+from haloforge.model.server.address import parse_address
 from haloforge.model.server.client import Client, explain_stop
+from haloforge.model.server.keys import find_key
 from haloforge.model.server.quirks import LIMIT_NAMES
 from haloforge.progress.listeners import ProgressFile, closing_progress, make_terminal_listeners, ticking
 from haloforge.progress.stages import ListenerGroup

@@ -11,8 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from haloforge.data.generating import backends
-from haloforge.model.server import connection
+from haloforge.model.server import connection, keys
 from tests.support.hub import served
 
 
@@ -98,8 +97,8 @@ def serve_chat(monkeypatch):
             self.end_headers()
             self.wfile.write(body)
 
-    for known in backends.SERVICES.values():
-        monkeypatch.setenv(known.key, "x")
+    for variable in (*keys.PROVIDER_KEYS.values(), "OLLAMA_API_KEY", "VLLM_API_KEY"):
+        monkeypatch.setenv(variable, "x")
     monkeypatch.delenv("HALOFORGE_API_KEY", raising=False)
     monkeypatch.setattr(connection, "FIRST_WAIT_S", 0.0)
     lock = threading.Lock()

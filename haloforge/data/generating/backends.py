@@ -9,8 +9,9 @@ from typing import Protocol, Self
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput
 from haloforge.core.secrecy import hide_secrets
-from haloforge.model.server.address import KEY_VARIABLE, PROVIDER_KEYS, parse_address, read_key
+from haloforge.model.server.address import parse_address
 from haloforge.model.server.client import CHAT, MESSAGES, Client
+from haloforge.model.server.keys import PROVIDER_KEYS, URL_VARIABLES, find_key
 from haloforge.model.server.quirks import Quirks
 from haloforge.model.server.replies import Reply
 
@@ -40,28 +41,20 @@ class Backend(Protocol):
 @dataclass(frozen=True, slots=True)
 class Service:
     url: str
-    key: str
-    """The environment variable that has the key."""
     model: str | None = None
     """The default model; None if the user must name one."""
     limit: str = "max_tokens"
     """The name of the request parameter that limits a reply's tokens."""
     at_once: int = AT_ONCE
-    url_variable: str = ""
-    """The environment variable that overrides the URL, as in the provider's own client."""
     route: str = CHAT
 
 
 SERVICES = {
-    "deepseek": Service("https://api.deepseek.com", "DEEPSEEK_API_KEY", "deepseek-flash"),
-    "openai": Service(
-        "https://api.openai.com/v1", "OPENAI_API_KEY", limit="max_completion_tokens", url_variable="OPENAI_BASE_URL"
-    ),
-    "ollama": Service("http://127.0.0.1:11434/v1", "OLLAMA_API_KEY", at_once=1),
-    "vllm": Service("http://127.0.0.1:8000/v1", "VLLM_API_KEY"),
-    "anthropic": Service(
-        "https://api.anthropic.com", "ANTHROPIC_API_KEY", url_variable="ANTHROPIC_BASE_URL", route=MESSAGES
-    ),
+    "deepseek": Service("https://api.deepseek.com", "deepseek-flash"),
+    "openai": Service("https://api.openai.com/v1", limit="max_completion_tokens"),
+    "ollama": Service("http://127.0.0.1:11434/v1", at_once=1),
+    "vllm": Service("http://127.0.0.1:8000/v1"),
+    "anthropic": Service("https://api.anthropic.com", route=MESSAGES),
 }
 """The only place where haloforge names a service's default model. Checked against their docs on 2026-12-22."""
 BACKENDS = tuple(SERVICES)
@@ -84,12 +77,10 @@ def get_backend(name: str, model: str | None = None, url: str | None = None) -> 
     if not model:
         raise BadInput(f"backend {name} needs the name of a model: --model NAME")
 
-    address = parse_address(url or os.environ.get(service.url_variable) or service.url)
+    gateway = os.environ.get(URL_VARIABLES.get(name, ""))
+    address = parse_address(url or gateway or service.url)
+    key = find_key(address, name, is_from_url_option=bool(url))
     provider_key_variable = PROVIDER_KEYS.get(address.host)
-    key_variables = [provider_key_variable or service.key, service.key]
-    if url:
-        key_variables.insert(0, KEY_VARIABLE)
-    key = read_key(*key_variables)
     if provider_key_variable and not key:
         raise BadInput(f"backend {name} needs a key: set {provider_key_variable}, or choose another --backend")
 

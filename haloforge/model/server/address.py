@@ -1,10 +1,9 @@
-"""Parses a server's address, finds its API key, and tells whether the server is on this machine."""
+"""Parses a server's address, and tells whether the server is on this machine."""
 
 from __future__ import annotations
 
 import ipaddress
 import logging
-import os
 import re
 from dataclasses import dataclass, field
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -14,17 +13,6 @@ from haloforge.core.secrecy import note_secrets
 
 log = logging.getLogger("haloforge")
 
-KEY_VARIABLE = "HALOFORGE_API_KEY"
-"""This variable holds the API key for any server that --url names."""
-PROVIDER_KEYS = {
-    "api.openai.com": "OPENAI_API_KEY",
-    "api.deepseek.com": "DEEPSEEK_API_KEY",
-    "api.anthropic.com": "ANTHROPIC_API_KEY",
-    "api.mistral.ai": "MISTRAL_API_KEY",
-    "codestral.mistral.ai": "CODESTRAL_API_KEY",
-    "openrouter.ai": "OPENROUTER_API_KEY",
-}
-"""The variable in which each provider's own clients look for the key."""
 _ROUTE = re.compile(r"/(?:chat/completions|completions|models|messages)$")
 """Matches an API route at the end of a URL's path, which is stripped to get the base address."""
 _OLLAMA_CLOUD = re.compile(r"[:-]cloud$")
@@ -101,21 +89,6 @@ def parse_address(url: str) -> Address:
         login=(unquote(parts.username), unquote(parts.password or "")) if parts.username else None,
         query=tuple(parse_qsl(parts.query)),
     )
-
-
-def find_key(address: Address) -> str | None:
-    """Return this server's API key from the environment. A provider's key is sent to no other remote host."""
-    return read_key(KEY_VARIABLE, "OPENAI_API_KEY" if address.is_local else PROVIDER_KEYS.get(address.host, ""))
-
-
-def read_key(*variables: str) -> str | None:
-    """Return the value of the first of these variables that is set. Raises BadInput if it cannot go into a header."""
-    for variable in variables:
-        if key := os.environ.get(variable, "").strip():
-            if not (key.isascii() and key.isprintable()):
-                raise BadInput(f"{variable} has a line break or a character that no key has: copy the key again")
-            return key
-    return None
 
 
 def warn_if_remote(address: Address, model: str) -> None:

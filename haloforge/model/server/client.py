@@ -14,8 +14,9 @@ from functools import partial
 from typing import Any, Self
 
 from haloforge.core.errors import RunStopped
-from haloforge.model.server.address import KEY_VARIABLE, PROVIDER_KEYS, Address, warn_if_remote
+from haloforge.model.server.address import Address, warn_if_remote
 from haloforge.model.server.connection import BROKEN, TIMED_OUT, UNREACHABLE, Connection, RequestFailed
+from haloforge.model.server.keys import KEY_VARIABLE, PROVIDER_KEYS
 from haloforge.model.server.quirks import LIMIT_NAMES, NO_ROOM, Quirks, Request
 from haloforge.model.server.replies import (
     CUT_OFF,

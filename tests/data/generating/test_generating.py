@@ -79,7 +79,8 @@ def test_a_service_that_stays_silent_is_asked_again_and_then_named(service, name
     wait_until(lambda: len(service.asked) >= 2)
 
 
-def test_anthropic_is_asked_in_its_own_protocol_and_an_error_with_status_200_is_no_reply(service):
+def test_anthropic_is_asked_in_its_own_protocol_and_an_error_with_status_200_is_no_reply(service, monkeypatch):
+    monkeypatch.setenv("HALOFORGE_API_KEY", "x")
     service.replies = [Raw(200, {"error": {"message": "The provider failed", "code": 502}}), Raw(200, {}), GOOD]
     (reply,) = ask(service, "anthropic")
     assert (reply.text, reply.thought, reply.tokens_in, reply.tokens_out) == (GOOD, "Hm.", 100, 50)

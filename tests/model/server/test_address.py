@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.model.server.address import find_key, parse_address, warn_if_remote
+from haloforge.model.server.address import parse_address, warn_if_remote
 
 
 @pytest.mark.parametrize(
@@ -29,19 +29,6 @@ def test_the_likeliest_place_of_the_routes_is_tried_first(typed, first):
 def test_what_is_no_address_is_refused(typed):
     with pytest.raises(BadInput, match="--url is no address"):
         parse_address(typed)
-
-
-def test_a_providers_key_goes_to_no_other_machine(monkeypatch):
-    monkeypatch.delenv("HALOFORGE_API_KEY", raising=False)
-    monkeypatch.setenv("OPENAI_API_KEY", "of openai\n")
-    keys = [find_key(parse_address(url)) for url in ("api.openai.com", "localhost:1", "example.invalid")]
-    assert keys == ["of openai", "of openai", None]
-    monkeypatch.setenv("HALOFORGE_API_KEY", "ours")
-    assert find_key(parse_address("example.invalid")) == "ours"
-    monkeypatch.setenv("HALOFORGE_API_KEY", "two\nlines")
-    with pytest.raises(BadInput, match="has a line break") as refused:
-        find_key(parse_address("example.invalid"))
-    assert "lines" not in str(refused.value)
 
 
 @pytest.mark.parametrize(

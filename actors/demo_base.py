@@ -11,6 +11,7 @@ from haloforge.actors.calls import await_result
 from haloforge.actors.cluster import Cluster, pin_to_node
 from haloforge.actors.sft import TrainingPlacement, train_in_actor
 from haloforge.core.files import make_folder, stop_on_write_error
+from haloforge.core.usage_reports import OPT_OUTS
 from haloforge.demo.build import LanguageDemo
 from haloforge.demo.folder import DemoStart
 from haloforge.demo.vision.build import VisionDemo
@@ -49,7 +50,7 @@ async def ensure_trained(
 
 async def _train_here(demo: VisionDemo, cluster: Cluster, on_log: Callable[[LogRow], None]) -> None:
     """Train the vision demo's base on the driver's node. It is small enough to need no GPU."""
-    environment = {"env_vars": {**THREAD_WAITING, **NO_GPU_ENVIRONMENT}}
+    environment = {"env_vars": {**THREAD_WAITING, **NO_GPU_ENVIRONMENT, **OPT_OUTS}}
     options = {**pin_to_node(cluster.here), "num_cpus": 0, "runtime_env": environment, "num_returns": "streaming"}
     with stop_on_write_error(demo.folder), make_folder(demo.base, shared=True) as partial:
         training = demo.training(partial, threads=max(1, cluster.here.cpus))

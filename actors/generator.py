@@ -21,6 +21,7 @@ from haloforge.actors.cluster import check_code
 from haloforge.actors.folders import FileChunk, IncomingFolder, list_files, read_folder
 from haloforge.core import leash
 from haloforge.core.records import PAUSED, Sample, SampleRequest, TrainingExample
+from haloforge.core.usage_reports import OPT_OUTS
 from haloforge.engine.engine import VllmEngine
 from haloforge.engine.launch import SOCKET_NAME_LENGTH
 from haloforge.engine.settings import EngineSettings
@@ -210,7 +211,7 @@ class RayGenerator:
         self._adapter_id = 0  # the base model
 
         leash_name = leash.make_token()
-        variables = {"OMP_NUM_THREADS": str(settings.threads), **KEPT_MEMORY, **env, leash_name: "1"}
+        variables = {"OMP_NUM_THREADS": str(settings.threads), **KEPT_MEMORY, **env, **OPT_OUTS, leash_name: "1"}
         options = {
             **place,
             "name": self.name,

@@ -162,8 +162,10 @@ if __name__ == "__main__":  # cluster/environment.sh runs `ray start` this way
     sys.path.append(str(Path(__file__).parents[1]))  # a head may run from a checkout that is not installed
     from ray.scripts.scripts import main
 
+    from haloforge.core.usage_reports import turn_off_usage_reports
     from haloforge.hardware.devices import move_amd_visibility
 
+    turn_off_usage_reports()  # the node's workers and jobs inherit this
     move_amd_visibility()
     with announce_agent_ports(), prevent_usage_reports():
         main()

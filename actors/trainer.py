@@ -26,6 +26,7 @@ from haloforge.core.errors import RunStopped, lose_process_on_error
 from haloforge.core.files import stop_on_write_error
 from haloforge.core.fingerprints import has_fingerprint
 from haloforge.core.records import TrainingExample
+from haloforge.core.usage_reports import OPT_OUTS
 from haloforge.processes.tuning import (
     KEPT_MEMORY,
     THREAD_WAITING,
@@ -277,7 +278,7 @@ class TrainerRanks:
     """
 
     def __init__(self, settings: TrainerSettings, place: dict[str, Any], env: Mapping[str, str], ranks: int) -> None:
-        variables = {**build_variables(settings), **env}
+        variables = {**build_variables(settings), **env, **OPT_OUTS}
         options = {**place, "num_cpus": 0, "runtime_env": {"env_vars": variables}}
         actor_class = ray.remote(concurrency_groups={STATUS_GROUP: 1})(TrainerActor)
         self.actors = [

@@ -17,6 +17,7 @@ import hypothesis
 import pytest
 
 from haloforge.core import secrecy
+from haloforge.core.usage_reports import turn_off_usage_reports
 from haloforge.hardware.packages import read_pins
 from haloforge.processes.tuning import pause_collector
 from haloforge.readiness.installing import read_installed_packages
@@ -45,7 +46,7 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     os.environ["HF_HUB_OFFLINE"] = "1"  # a test that needs the hub, or a stand-in for it, takes this away
-    os.environ["HF_UPDATE_DOWNLOAD_COUNTS"] = "0"  # `datasets` would report to the real hub, whatever HF_ENDPOINT is
+    turn_off_usage_reports()  # tests also use the libraries directly
     os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")  # as trainers have it: on busy cores they are many times slower
     # A script's background jobs ignore Ctrl-C, and the commands that tests start would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)

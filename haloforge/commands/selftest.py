@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 
 import typer
 
+from haloforge.commands.entry import run_app
 from haloforge.core.errors import EXIT_DONE, EXIT_FAILURES
 from haloforge.core.ownership import has_mark, require_own_file
 from haloforge.progress.terminal import exit_on_error, show
@@ -63,4 +64,4 @@ def write_report(
 
 
 if __name__ == "__main__":  # the entry point that toolbox/verify uses
-    typer.run(write_report)
+    run_app(lambda: typer.run(write_report))

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from http import HTTPStatus
 
 from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.usage_reports import turn_off_usage_reports
 
 _ID = re.compile(r"[\w.-]+/[\w.-]+", re.ASCII)
 HUB_TIMEOUT_S = 20.0
@@ -27,12 +28,13 @@ def is_hub_id(name: str) -> bool:
 
 @contextmanager
 def translate_hub_errors(name: str, kind: str, otherwise: str) -> Iterator[None]:
-    """Turn the errors of the hub's client into haloforge errors.
+    """Turn the errors of the hub's client into haloforge errors. The client reports no usage.
 
     Args:
         kind: "model" or "data set".
         otherwise: advice on what to do without the hub, which is appended to the messages.
     """
+    turn_off_usage_reports()
     from huggingface_hub import constants
     from huggingface_hub.errors import (
         GatedRepoError,

@@ -18,6 +18,7 @@ from tempfile import TemporaryDirectory
 from typing import IO, Any, TextIO, cast
 
 from haloforge.core.errors import HaloforgeError, RunStopped, find_first_error
+from haloforge.core.usage_reports import turn_off_usage_reports
 from haloforge.hardware.packages import explain_import_error
 from haloforge.processes.children import start_child
 from haloforge.progress.terminal import exit_on_error, is_debug_on
@@ -87,6 +88,7 @@ def _find_callers_ray() -> dict[str, str]:
 
 def serve_call(folder: str) -> None:
     """Run the pickled call in the child, and pickle its outcome. Any error but a HaloforgeError ends in a traceback."""
+    turn_off_usage_reports()
     call, quiet, debug = pickle.loads(Path(folder, CALL_FILE).read_bytes())
     with exit_on_error(debug, quiet):
         try:

@@ -29,6 +29,8 @@ class Hub:
     asked: list[str] = field(default_factory=list)
     """Paths of all requests."""
 
+    user_agents: set[str] = field(default_factory=set)
+
     sizes: dict[str, int] = field(default_factory=dict)
     """Sizes that it claims for files, in place of the true ones. A file that is only here is listed, but missing."""
 
@@ -85,6 +87,7 @@ def hub(repositories: Repositories) -> Iterator[Hub]:
 
         def do_GET(self) -> None:
             server.asked.append(f"{self.command} {self.path}")
+            server.user_agents.add(self.headers.get("User-Agent", ""))
             form = self.rfile.read(int(self.headers.get("Content-Length") or 0))
             parts = unquote(urlsplit(self.path).path).strip("/").split("/")
             api = parts[0] == "api"

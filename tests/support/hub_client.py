@@ -18,7 +18,6 @@ def make_environment(url: str, cache: Path) -> dict[str, str]:
         "HF_HOME": str(cache),
         "HF_HUB_OFFLINE": "0",
         "HF_HUB_DISABLE_XET": "1",
-        "HF_UPDATE_DOWNLOAD_COUNTS": "0",
     }
 
 

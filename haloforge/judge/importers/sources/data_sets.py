@@ -16,6 +16,7 @@ from typing import Any
 
 from haloforge.core.errors import BadInput, HaloforgeError, MissingTool
 from haloforge.core.hub import translate_hub_errors
+from haloforge.core.usage_reports import turn_off_usage_reports
 from haloforge.judge.importers.sources import hub_layouts
 from haloforge.judge.importers.sources.features import name_labels
 from haloforge.judge.importers.sources.files import check_rows, is_data_file, make_refusal, read_text_rows
@@ -295,6 +296,7 @@ def _import_datasets(source: object) -> Any:
         f"{source} is read with the package datasets, in version {_MIN_VERSION} or later: "
         "pip install 'haloforge[datasets]'. Files and patterns of JSONL or Parquet need no package"
     )
+    turn_off_usage_reports()
     try:
         import datasets
     except ImportError as e:

@@ -20,6 +20,7 @@ from haloforge.core import paths
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.core.fingerprints import fingerprint
 from haloforge.core.records import ImageFile
+from haloforge.core.usage_reports import turn_off_usage_reports
 from haloforge.judge.images import open_image
 
 _OCR_PACKAGES = ("rapidocr", "onnxruntime")
@@ -55,6 +56,7 @@ def read_texts(image: ImageFile) -> tuple[str, ...]:
 
 
 def _read(image: ImageFile) -> list[str]:
+    turn_off_usage_reports()
     import numpy
     from rapidocr.utils.process_img import ResizeImgError
 
@@ -133,6 +135,7 @@ def _find_model(name: str) -> tuple[str, str | None, Path]:
         folder = paths.find_input(name, "detector")
         return str(folder), None, folder / "config.json"
     except BadInput as missing:
+        turn_off_usage_reports()
         try:
             from huggingface_hub import hf_hub_download
 

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import logging
 import os
+import shutil
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
+from haloforge.core.paths import format_path
 from haloforge.core.secrecy import hide_secrets
 from haloforge.core.texts import decode_text, open_unpacked
 from haloforge.data.docs.headings import split_markdown, split_plain_text
+from haloforge.judge.api.projects import list_not_ignored
 
 log = logging.getLogger("haloforge")
 
 MAX_DOCS_BYTES = 5_000_000
 MAX_SECTION_CHARACTERS = 3000
+MAX_LISTED_FILES = 10
 _MARKDOWN = (".md", ".markdown", ".mdx")
 _PLAIN_TEXT = (".rst", ".rest", ".txt", ".text", ".adoc", "")
 """Any other text file is example code."""
@@ -43,6 +47,7 @@ def read_docs(paths: Iterable[str | Path]) -> list[Section]:
 
     Raises:
         BadInput: a path is missing, a named file is no text, or the docs are empty or over MAX_DOCS_BYTES.
+        MissingTool: a folder is in a repository, and git is not installed.
     """
     roots = [Path(path).expanduser() for path in paths]
     names = ", ".join(map(str, roots))
@@ -73,9 +78,23 @@ def _list_files(roots: list[Path]) -> list[Path]:
     for root in roots:
         if not root.exists():
             raise BadInput(f"the docs {root} do not exist; expected a file or a folder")
-        for file in _walk(root) if root.is_dir() else [root]:
+        for file in _drop_ignored(root, list(_walk(root))) if root.is_dir() else [root]:
             files.setdefault(file.resolve(), file)
     return list(files.values())
+
+
+def _drop_ignored(root: Path, files: list[Path]) -> list[Path]:
+    """Leave out what git ignores: that is where people keep their logins and their customers' data."""
+    is_in_repository = any((folder / ".git").exists() for folder in (root, *root.resolve().parents))
+    if not (is_in_repository or shutil.which("git")):
+        return files
+
+    not_ignored = list_not_ignored(root)
+    ignored = [format_path(file) for file in files if file not in not_ignored]
+    if ignored:
+        ellipsis = ", …" if len(ignored) > MAX_LISTED_FILES else ""
+        log.warning("not read, as git ignores them: %s%s", ", ".join(ignored[:MAX_LISTED_FILES]), ellipsis)
+    return [file for file in files if file in not_ignored]
 
 
 def _walk(root: Path) -> Iterator[Path]:

@@ -6,7 +6,7 @@ from haloforge.judge.api import import_on_use
 
 if TYPE_CHECKING:
     from haloforge.judge.kinds.project import layout
-    from haloforge.judge.kinds.project.files import list_project_files
+    from haloforge.judge.kinds.project.files import list_not_ignored, list_project_files
     from haloforge.judge.kinds.project.keys import STAND_INS_NOTE, StandIns
     from haloforge.judge.kinds.project.manifests import list_members
     from haloforge.judge.kinds.project.placing import Refused, place_answer, replace_lines

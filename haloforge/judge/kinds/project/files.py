@@ -109,6 +109,12 @@ def list_ignored(folder: Path) -> list[str]:
     return [name for name in _ask_git(folder).ignored if "__pycache__" not in name]
 
 
+def list_not_ignored(folder: Path) -> set[Path]:
+    """List a folder's files that git tracks, or would offer to track. Raises BadInput, or MissingTool without git."""
+    git_files = _ask_git(folder.resolve())
+    return {folder / name for name in (*git_files.tracked, *git_files.untracked)}
+
+
 def _ask_git(folder: Path) -> _GitFiles:
     """Return a folder's files as git sees them, with those of submodules."""
     if not shutil.which("git"):
@@ -138,11 +144,13 @@ def _ask_git(folder: Path) -> _GitFiles:
 
 def _choose_repository(folder: Path, scratch: str) -> tuple[str, ...]:
     """Return git's options for reading a folder. If no repository has it, make an empty one in `scratch`."""
-    exit_code = _run_git(folder, "check-ignore", "-q", ".").returncode
-    if exit_code == 1:  # 0: all of it is ignored; 128: no repository
+    # Asked about ".", git would take a rule for some of the folder's files, such as `examples/*`, for one on the folder.
+    answer = _run_git(folder, "check-ignore", "-q", os.path.realpath(folder))
+    if answer.returncode == 1:  # 0: all of it is ignored; 128: no repository
         return ()
 
-    if (folder / ".git").exists():
+    is_refused = b"safe.directory" in answer.stderr  # the repository above is another user's, but its rules count
+    if is_refused or (folder / ".git").exists():
         result = _run_git(folder, "rev-parse")
         if result.returncode:
             raise BadInput(f"git cannot read the repository of {folder}: {os.fsdecode(result.stderr).strip()}")

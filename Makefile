@@ -7,7 +7,7 @@ QUICK_TESTS := test_layers.py core config/test_config.py judge/answers judge/tes
 	engine/test_seeds.py engine/test_sync_check.py run/loop run/test_metrics.py evaluation generators stats/test_interval.py \
 	stats/test_paired_gain.py benchmark/test_comparing.py
 DEMO_REAL = $(RUN) -m haloforge.raft --config demo_real.yaml $(if $(MODEL),--model $(MODEL)) $(if $(SEED),--set seed=$(SEED))
-.PHONY: help demo demo-control demo-python demo-forging demo-real demo-sql demo-project demo-vision demo-vision-control test-quick test test-judge test-data test-all test-long test-newer-python lint docs reference bench bench-verify bench-forging conformance agreement hostile chaos setup
+.PHONY: help demo demo-control demo-python demo-forging demo-real demo-sql demo-project demo-vision demo-vision-control test-quick test test-judge test-data test-all test-long test-newer-python lint docs reference bench bench-gpu bench-verify bench-forging conformance agreement hostile chaos setup
 
 demo: setup            ## build a tiny base model, then improve it by RAFT with gcc and tests
 	$(RUN) -m haloforge.raft --ui
@@ -86,6 +86,9 @@ reference: setup       ## regenerate docs/reference/ after a change to a flag, s
 
 bench: setup           ## the speed benchmarks; AGAINST=FOLDER compares the start with another checkout
 	$(RUN) -m benchmarks
+
+bench-gpu: setup       ## measure haloforge on this GPU in 20 minutes, and write runs/bench-gpu/report.md; takes PART=NAME
+	$(RUN) -m benchmarks.bench_gpu runs/bench-gpu $(PART)
 
 conformance: setup     ## check that the programs in HALOFORGE_TEST_DATA get their known verdicts
 	toolbox/install-tools.sh --languages

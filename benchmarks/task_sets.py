@@ -11,7 +11,9 @@ from typing import Any, NamedTuple
 from benchmarks.learning import mbxp
 from benchmarks.learning.studies import read_public_set, run_command
 from haloforge.data.files import write_rows
-from haloforge.hardware.formats import choose_engine_dtype, detect_device
+from haloforge.hardware.budgets import MAX_ENGINE_GPU_SHARE, compute_free_share
+from haloforge.hardware.formats import choose_engine_dtype
+from haloforge.hardware.measuring import measure_hardware
 from haloforge.judge.importers.foreign_rows import read_all_rows
 from haloforge.judge.tasks.values import Row
 
@@ -32,8 +34,14 @@ class Sizes(NamedTuple):
 
 
 def choose_dtype() -> Any:
-    """Return the number format that haloforge takes by default on this machine's CPU."""
-    return choose_engine_dtype("auto", detect_device(False))
+    """Return the number format that haloforge takes by default on this machine."""
+    return choose_engine_dtype("auto", measure_hardware().device)
+
+
+def choose_engine_share() -> float:
+    """Return the share of the GPU that an engine may ask for now. A CPU's engine ignores it."""
+    gpus = measure_hardware().gpus
+    return compute_free_share(gpus[0]) if gpus else MAX_ENGINE_GPU_SHARE
 
 
 def write_parts(name: str, sizes: Sizes, folder: Path) -> None:

@@ -14,7 +14,7 @@ from haloforge.run.folders.run import RunFolder
 from haloforge.run.folders.statistics import count_samples
 from haloforge.run.loop.resuming import find_average
 
-POLL_S = 2.0
+POLL_S = 1.0
 
 
 def train(flags: Sequence[str], folder: Path, is_far_enough: Callable[[Checkpoint], bool]) -> None:
@@ -28,7 +28,7 @@ def train(flags: Sequence[str], folder: Path, is_far_enough: Callable[[Checkpoin
     shutil.rmtree(folder, ignore_errors=True)  # a resumed job would not be timed from its first command
     folder.mkdir(parents=True)
 
-    command = [sys.executable, "-m", "haloforge.raft", *flags, "--hours=1", f"--output={folder / 'run'}"]
+    command = [sys.executable, "-m", "haloforge.raft", *flags, "--hours=1", "--cycles=1", f"--output={folder / 'run'}"]
     began = time.monotonic()
     with subprocess.Popen(command) as job:
         while job.poll() is None and not is_done():
@@ -48,5 +48,6 @@ def _keep_new_checkpoint(folder: Path, minutes: float) -> None:
     if not updates or not updates[-1]["report"] or (folder / name).exists():
         return
 
-    shutil.copytree(find_average(run.update_adapter(1, len(updates))), folder / name)
+    weights = run.final(1) if run.final(1).exists() else find_average(run.update_adapter(1, len(updates)))
+    shutil.copytree(weights, folder / name)
     add_to_timeline(folder, Checkpoint(name, minutes, count_samples(run.statistics, 1, updates)))

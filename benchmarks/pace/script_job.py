@@ -1,7 +1,8 @@
-"""The peer of bench_race: a script of vLLM and TRL as they are released, which trains until its minutes are used up.
+"""The peer of bench_race and bench_gpu: a script of vLLM and TRL as they are released.
 
 It runs SFT if the tasks have references, and RAFT otherwise. It has haloforge's verifiers, repetition rule and recipe,
-and stops at the closing fence. It samples from merged weights, because vLLM's LoRA on a CPU costs more than a restart.
+and stops at the closing fence. On a GPU, one engine gets each new adapter. On a CPU, vLLM's LoRA costs more than a
+restart, so each round has a new engine on merged weights.
 """
 
 from __future__ import annotations
@@ -10,23 +11,28 @@ import argparse
 import copy
 import gc
 import itertools
+import math
 import random
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import psutil
 
 from benchmarks.pace.timeline import Checkpoint, add_to_timeline
-from benchmarks.task_sets import KV_CACHE_GIB, choose_dtype
+from benchmarks.pace.work import Work, open_peer_sheet, write_peer_work
+from benchmarks.task_sets import KV_CACHE_GIB, choose_dtype, choose_engine_share
 from haloforge.config import RaftConfig, recipe
 from haloforge.core.cpus import count_cpus
 from haloforge.engine.launch import build_engine_arguments, set_environment
 from haloforge.engine.requests import REPETITION
 from haloforge.engine.settings import EngineSettings
+from haloforge.hardware.measuring import measure_hardware
 from haloforge.judge.tasks.values import Row
+from haloforge.model.metadata import read_adapter_shape
 from haloforge.rewards import load_rows
 from haloforge.rewards.settings import RewardSettings
 from haloforge.run.loop.policy import END_OF_BLOCK
@@ -36,36 +42,41 @@ OWN_ARGUMENTS = ("worker_cls", "worker_extension_cls", "speculative_config")
 """The engine's arguments that bring haloforge's code into vLLM."""
 REFERENCES_PER_CHECKPOINT = 32
 
+Sampler = Callable[[Sequence[Row], int], list[Any]]
+"""Answers each task once with the learner's newest weights. It is given the round's number, from 1."""
+
 
 class Learner:
     """One LoRA with one optimizer, which go on from round to round."""
 
-    def __init__(self, model_dir: str, samples_per_pass: int, seed: int, scratch: str) -> None:
+    def __init__(self, options: argparse.Namespace, on_gpu: bool, scratch: str) -> None:
         import torch
         from peft import LoraConfig, get_peft_model
         from transformers import AutoModelForCausalLM, AutoTokenizer, get_constant_schedule_with_warmup
         from trl import SFTConfig
 
-        torch.manual_seed(seed)
-        base = AutoModelForCausalLM.from_pretrained(model_dir, dtype=choose_dtype())
+        torch.manual_seed(options.seed)
+        torch.backends.cuda.enable_cudnn_sdp(False)  # it plans anew for each length
+        device = "cuda" if on_gpu else "cpu"
+        base = AutoModelForCausalLM.from_pretrained(options.model_dir, dtype=choose_dtype(), device_map=device)
         lora = LoraConfig("CAUSAL_LM", r=OURS.lora.r, lora_alpha=OURS.lora.alpha, target_modules="all-linear")
         self.model: Any = get_peft_model(base, lora)
-        self.tokenizer = AutoTokenizer.from_pretrained(model_dir)
+        self.tokenizer = AutoTokenizer.from_pretrained(options.model_dir)
 
         trained = [weight for weight in self.model.parameters() if weight.requires_grad]
-        self.optimizer = torch.optim.AdamW(trained, OURS.training.learning_rate, weight_decay=0.0, fused=True)
+        self.optimizer = torch.optim.AdamW(trained, options.rate, weight_decay=0.0, fused=True)
         self.scheduler = get_constant_schedule_with_warmup(self.optimizer, recipe.WARMUP_STEPS)
         self.arguments = SFTConfig(
             scratch,
             num_train_epochs=1,
-            per_device_train_batch_size=samples_per_pass,
-            gradient_accumulation_steps=OURS.training.batch_size // samples_per_pass,
+            per_device_train_batch_size=options.samples_per_pass,
+            gradient_accumulation_steps=OURS.training.batch_size // options.samples_per_pass,
             train_sampling_strategy="group_by_length",
             router_aux_loss_coef=0.0,  # TRL takes Granite 4 for a mixture of experts, and fails
             gradient_checkpointing=False,
             bf16=choose_dtype() == "bfloat16",
-            use_cpu=True,
-            seed=seed,
+            use_cpu=not on_gpu,
+            seed=options.seed,
             save_strategy="no",
             logging_strategy="no",
             report_to="none",
@@ -97,14 +108,17 @@ class Learner:
         self.tokenizer.save_pretrained(folder)
 
 
-def sample_right_answers(settings: EngineSettings, model_dir: str, tasks: Sequence[Row], seed: int) -> list[Row]:
-    """Start an engine on these weights, and return the distinct answers that pass, as rows with a `completion`."""
+def start_engine(settings: EngineSettings, model_dir: str, seed: int) -> Any:
     from vllm import LLM
-    from vllm.sampling_params import RepetitionDetectionParams, SamplingParams
 
     ours, _ = build_engine_arguments(settings)
     arguments = {name: value for name, value in ours.items() if name not in OWN_ARGUMENTS}
-    engine = LLM(**arguments | {"model": model_dir, "seed": seed})
+    return LLM(**arguments | {"model": model_dir, "seed": seed})
+
+
+def draw_answers(engine: Any, tasks: Sequence[Row], adapter: Any = None) -> list[Any]:
+    """Return vLLM's output for each of the tasks."""
+    from vllm.sampling_params import RepetitionDetectionParams, SamplingParams
 
     params = SamplingParams(
         temperature=OURS.generation.temperature,
@@ -113,14 +127,55 @@ def sample_right_answers(settings: EngineSettings, model_dir: str, tasks: Sequen
         include_stop_str_in_output=True,
         repetition_detection=RepetitionDetectionParams(**REPETITION),
     )
-    asked = [task for task in tasks for _ in range(OURS.raft.samples_per_prompt)]
-    outputs = engine.chat([task["prompt"] for task in asked], params, use_tqdm=False)
-    engine.llm_engine.engine_core.shutdown()
+    return engine.chat([task["prompt"] for task in tasks], params, use_tqdm=False, lora_request=adapter)
 
-    answers = [task | {"completion": output.outputs[0].text} for task, output in zip(asked, outputs, strict=True)]
-    distinct = list({(answer["id"], answer["completion"]): answer for answer in answers}.values())
-    results = RewardSettings(cache=False).get_judge().judge_rows(distinct)
-    return [answer for answer, result in zip(distinct, results, strict=True) if result.success]
+
+def make_cpu_sampler(learner: Learner, settings: EngineSettings, seed: int, scratch: Path) -> Sampler:
+    def sample(tasks: Sequence[Row], number: int) -> list[Any]:
+        model_dir = settings.model_dir
+        if number > 1:
+            model_dir = str(scratch / "merged")
+            learner.write_merged(Path(model_dir))
+
+        engine = start_engine(settings, model_dir, seed + number)
+        outputs = draw_answers(engine, tasks)
+        engine.llm_engine.engine_core.shutdown()
+        del engine
+        gc.collect()  # frees the engine's weights and cache
+        return outputs
+
+    return sample
+
+
+def make_gpu_sampler(learner: Learner, settings: EngineSettings, seed: int, scratch: Path) -> Sampler:
+    from vllm.lora.request import LoRARequest
+
+    learner.model.save_pretrained(scratch / "untrained")
+    _, modules = read_adapter_shape(scratch / "untrained")
+    settings = replace(settings, lora=True, lora_modules=modules, gpu_memory_utilization=choose_engine_share())
+    engine = start_engine(settings, settings.model_dir, seed)
+
+    def sample(tasks: Sequence[Row], number: int) -> list[Any]:
+        if number == 1:
+            return draw_answers(engine, tasks)
+        adapter = scratch / f"round-{number}"
+        learner.model.save_pretrained(adapter)
+        return draw_answers(engine, tasks, LoRARequest(adapter.name, number, str(adapter)))
+
+    return sample
+
+
+def select_right_answers(tasks: Sequence[Row], outputs: Sequence[Any]) -> list[Row]:
+    """Return the distinct answers that pass, as rows with a `completion` and the number of `tokens` with the prompt."""
+    distinct = {}
+    for task, output in zip(tasks, outputs, strict=True):
+        answer = output.outputs[0]
+        tokens = len(output.prompt_token_ids) + len(answer.token_ids)
+        distinct[task["id"], answer.text] = (task | {"completion": answer.text}, tokens)
+
+    results = RewardSettings(cache=False).get_judge().judge_rows([row for row, _ in distinct.values()])
+    judged = zip(distinct.values(), results, strict=True)
+    return [row | {"tokens": tokens} for (row, tokens), result in judged if result.success]
 
 
 def run_sft(learner: Learner, tasks: Sequence[Row]) -> Iterator[int]:
@@ -131,21 +186,28 @@ def run_sft(learner: Learner, tasks: Sequence[Row]) -> Iterator[int]:
         yield number * REFERENCES_PER_CHECKPOINT
 
 
-def run_raft(
-    learner: Learner, tasks: Sequence[Row], settings: EngineSettings, options: argparse.Namespace, merged: Path
-) -> Iterator[int]:
+def run_raft(learner: Learner, sample: Sampler, tasks: Sequence[Row], options: argparse.Namespace) -> Iterator[int]:
     """Yield the number of samples drawn, after each round."""
+    sheet = open_peer_sheet()
+    work = Work()
     tasks_per_round = options.samples_per_round // OURS.raft.samples_per_prompt
-    model_dir = settings.model_dir
     for number, batch in enumerate(itertools.batched(itertools.cycle(tasks), tasks_per_round), 1):
-        right = sample_right_answers(settings, model_dir, batch, options.seed + number)
-        gc.collect()  # frees the engine's weights and cache
+        sheet.book_remainder("generate")  # with the weight sync
+        asked = [task for task in batch for _ in range(OURS.raft.samples_per_prompt)]
+        outputs = sample(asked, number)
+
+        sheet.book_remainder("wait")
+        right = select_right_answers(asked, outputs)
+
+        sheet.book_remainder("train")
         if right:
             learner.learn(right)
-        yield number * options.samples_per_round
 
-        learner.write_merged(merged)
-        model_dir = str(merged)
+        work.samples += len(outputs)
+        work.sampled_tokens += sum(len(output.outputs[0].token_ids) for output in outputs)
+        work.trained_tokens += sum(row["tokens"] for row in right)
+        write_peer_work(options.output, work, sheet)
+        yield work.samples
 
 
 def main() -> None:
@@ -154,6 +216,9 @@ def main() -> None:
     parser.add_argument("tasks")
     parser.add_argument("output", type=Path)
     parser.add_argument("--minutes", type=float, required=True)
+    parser.add_argument("--samples", type=int, default=math.inf)
+    parser.add_argument("--rate", type=float, default=OURS.training.learning_rate)
+    parser.add_argument("--cache-gib", type=int, default=KV_CACHE_GIB)
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--samples-per-round", type=int, default=recipe.SAMPLES_PER_UPDATE)
     parser.add_argument("--samples-per-pass", type=int, default=2, help="more make larger products, but need padding")
@@ -167,23 +232,25 @@ def main() -> None:
         max_num_seqs=options.samples_per_round,
         threads=count_cpus(),
         lora=False,
-        kv_cache_memory_bytes=KV_CACHE_GIB << 30,
+        kv_cache_memory_bytes=options.cache_gib << 30,
     )
 
     began = psutil.Process().create_time()
     with tempfile.TemporaryDirectory() as scratch, set_environment(scratch, settings):
-        learner = Learner(options.model_dir, options.samples_per_pass, options.seed, scratch)
+        on_gpu = bool(measure_hardware().gpus)
+        learner = Learner(options, on_gpu, scratch)
         if tasks[0].get("reference"):
             rounds = run_sft(learner, tasks)
         else:
-            rounds = run_raft(learner, tasks, settings, options, Path(scratch, "merged"))
+            make_sampler = make_gpu_sampler if on_gpu else make_cpu_sampler
+            rounds = run_raft(learner, make_sampler(learner, settings, options.seed, Path(scratch)), tasks, options)
 
         for samples in rounds:
             name = f"samples-{samples}"
             learner.model.save_pretrained(options.output / name)
             minutes = (time.time() - began) / 60
             add_to_timeline(options.output, Checkpoint(name, minutes, samples))
-            if minutes >= options.minutes:
+            if minutes >= options.minutes or samples >= options.samples:
                 return
 
 

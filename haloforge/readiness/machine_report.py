@@ -164,20 +164,33 @@ def format_figures(figures: dict[str, Any]) -> str:
     return "; ".join(f"{name}: {value}" if value != "" else name for name, value in figures.items())
 
 
-def format_report(model: str, outcomes: Sequence[PartOutcome]) -> Iterator[str]:
+def format_machine() -> Iterator[str]:
     machine = Machine()
     try:
         level = sandbox.level()
     except MissingTool as e:
         level = f"none: {e}"
 
-    yield from ("# haloforge on this machine", "", f"{time.strftime('%Y-%m-%d')}. Model: {model}", "", "```")
+    yield "```"
     yield from format_checks([*hardware.check_hardware(machine), *software.check_software(machine)])
-    yield from (f"kernel    {machine.kernel}", f"sandbox   {level}", "```", "", "| part | result |", "|---|---|")
-    for outcome in outcomes:
-        cell = " ".join(format_figures(outcome.figures).replace("|", "/").split())
-        yield f"| {outcome.part} | {cell} |"
+    yield from (f"kernel    {machine.kernel}", f"sandbox   {level}", "```")
 
+
+def format_cell(text: str) -> str:
+    return " ".join(text.replace("|", "/").split())
+
+
+def format_report(model: str, outcomes: Sequence[PartOutcome]) -> Iterator[str]:
+    yield from ("# haloforge on this machine", "", f"{time.strftime('%Y-%m-%d')}. Model: {model}", "")
+    yield from format_machine()
+    yield from ("", "| part | result |", "|---|---|")
+    for outcome in outcomes:
+        yield f"| {outcome.part} | {format_cell(format_figures(outcome.figures))} |"
+    yield from format_appendix(outcomes)
+
+
+def format_appendix(outcomes: Sequence[PartOutcome]) -> Iterator[str]:
+    """Yield the logs of the parts that failed, and all figures as JSON."""
     for outcome in outcomes:
         if outcome.log:
             yield from ("", f"## Log: {outcome.part}", "", "```", outcome.log.replace("```", "'''"), "```")

@@ -1,0 +1,1 @@
+"""The parts of bench_gpu, their inputs, and the figures that they report."""

@@ -1,22 +1,18 @@
 # haloforge for AMD's Strix Halo (gfx1151): ROCm, PyTorch, vLLM, and the compilers that judge samples.
 # Built by toolbox/build.sh, which also gives the folder that is copied here. Versions: docs/guides/strix-halo.md.
 # Not run on the hardware yet.
+#
+# Every RUN line is for /bin/sh: podman ignores SHELL before version 6.
+# vLLM's image has no stage of its own. podman 4.3 skips a stage that only an argument's default names, while podman 4.1
+# and docker without buildx build every stage, and so would fetch that image for a build that does not use it.
 
-# release: on vLLM's own image. own: on a vLLM that is installed or compiled here; toolbox/build.sh says when.
-ARG BASE=release
+# Empty: vLLM's own image. own: a vLLM that is installed or compiled here; toolbox/build.sh says when.
+ARG BASE=
 # The release with which haloforge is tested.
 ARG TESTED_VLLM=0.32.0
 ARG VLLM=
 
-FROM docker.io/vllm/vllm-openai-rocm:v${VLLM:-$TESTED_VLLM} AS release
-SHELL ["/bin/bash", "-euo", "pipefail", "-c"]
-ARG GFX=gfx1151
-RUN [[ ";$PYTORCH_ROCM_ARCH;" == *";$GFX;"* ]] \
-    || { echo "vLLM's image is built for $PYTORCH_ROCM_ARCH, not for $GFX; --build-arg WHEEL=none compiles it"; exit 1; }
-
-
 FROM docker.io/library/ubuntu:24.04 AS builder
-SHELL ["/bin/bash", "-euo", "pipefail", "-c"]
 ARG DEBIAN_FRONTEND=noninteractive
 
 # Without Rust, vLLM leaves out parts that haloforge does not use.
@@ -45,7 +41,7 @@ ARG ROCM_INDEX=https://repo.amd.com/rocm/whl-multi-arch/
 ARG VLLM_SOURCE=https://github.com/vllm-project/vllm.git
 ARG JOBS=4
 
-ARG VLLM
+ARG VLLM=
 COPY toolbox/install-vllm.sh /tmp/
 RUN /tmp/install-vllm.sh
 
@@ -60,11 +56,17 @@ ENV PATH=/opt/venv/bin:$PATH \
 
 
 # hadolint ignore=DL3006
-FROM ${BASE}
-SHELL ["/bin/bash", "-euo", "pipefail", "-c"]
+FROM ${BASE:-docker.io/vllm/vllm-openai-rocm:v${VLLM:-$TESTED_VLLM}}
 ARG DEBIAN_FRONTEND=noninteractive
 LABEL com.github.containers.toolbox="true" \
       org.opencontainers.image.title="haloforge for Strix Halo"
+
+ARG BASE=
+ARG GFX=gfx1151
+RUN [ "$BASE" = own ] || case ";$PYTORCH_ROCM_ARCH;" in \
+        *";$GFX;"*) ;; \
+        *) echo "vLLM's image is built for $PYTORCH_ROCM_ARCH, not for $GFX; --build-arg WHEEL=none compiles it"; exit 1 ;; \
+    esac
 
 # gcc and Python's headers also serve Triton, which compiles its kernels at run time. `toolbox enter` needs capsh.
 # hadolint ignore=DL3008
@@ -82,7 +84,7 @@ RUN groupadd --force --system render \
     && : >/etc/machine-id
 
 # Who names a release of vLLM wants it, tried or not.
-ARG VLLM
+ARG VLLM=
 ARG WHEEL_VLLM=
 ARG COMPILED_VLLM=
 COPY . /tmp/haloforge

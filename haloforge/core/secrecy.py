@@ -1,6 +1,7 @@
-"""Detects and hides secrets in prompts, reports, trackers, logs, messages and stored settings: see `hide_secrets`.
+"""Detects and hides secrets in reports, trackers, logs, messages, stored settings and a database's sample values.
 
 A secret is recognised by its name (`api_key`), by its format (`hf_…`), or by having been seen under such a name before.
+In doubt it is hidden. `masking/` is for texts that a model must work with, where that would do harm.
 This module also runs in the sandbox, so it imports nothing from haloforge.
 """
 
@@ -21,6 +22,11 @@ MIN_KEY_LENGTH = 8
 """Shorter values, such as the `x` that people give as a key, would match ordinary words."""
 MIN_KNOWN_LENGTH = 6
 """The same limit for values that the caller knows to be secrets."""
+KEY_PREFIXES = (
+    r"hf_|sk-|[sr]k_(?:live|test)_|whsec_|gh[opsur]_|github_pat_|glpat-|xox[abprs]-|gsk_|xai-|npm_|pypi-|AIza"
+    r"|nvapi-|r8_|wandb_v1_|ya29\."
+)
+"""A pattern for the beginnings by which issuers mark their keys."""
 
 _NAME_END = r"(?i:[_.](?:pass|secret|token|key)|(?:api|access|auth)[ -]?(?:key|token))|[a-z](?:Key|Token|Secret)"
 _SURE_NAME = re.compile(rf"(?i:passw|pwd|^(?:secret|token)$)|(?:{_NAME_END})$")
@@ -38,8 +44,7 @@ _KEY_NAME = re.compile(
 harmless names such as `sort_key`, so it counts only for values of at least MIN_KEY_LENGTH characters."""
 _FORMS = re.compile(
     r"(?=\S)(?:(?<!\w)|(?=[$-]))(?:"  # only $ or - can begin a form after a letter; skipping the rest halves the time
-    r"\b(?:hf_|sk-|[sr]k_(?:live|test)_|whsec_|gh[opsur]_|github_pat_|glpat-|xox[abprs]-|gsk_|xai-|npm_|pypi-|AIza"
-    r"|nvapi-|r8_|wandb_v1_|ya29\.)"
+    rf"\b(?:{KEY_PREFIXES})"
     r"(?=[\w-]{0,99}(?:\d|[A-Za-z]{11}))[\w-]{8,}|\bA[KS]IA[A-Z\d]{16}\b|\beyJ[\w-]{6,}\.[\w-]+\.[\w-]*"
     r"|(?:\$(?:2[aby]|argon2\w*|[56](?=\$[\w./]{6}))|\bpbkdf2_\w+)\$[\w$=,./+]+|-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*"
     r"|(?:(?<=api-key )|(?<=--token )|(?<=--password )|(?<=: Token ))(?=\S{0,99}\d)[^\s\"']{8,}"
@@ -75,7 +80,7 @@ def hide_secrets(data: Any, name: str | None = None, known: Iterable[str] = (), 
     known_secrets = {secret for secret in known if len(secret) >= MIN_KNOWN_LENGTH}
     if name is None:
         known_secrets |= _noted | _list_environment_secrets(tuple(os.environ.items()))
-    spellings = _compile_spellings(frozenset(known_secrets))
+    spellings = compile_spellings(frozenset(known_secrets))
 
     def hide(value: Any, path: str) -> Any:
         goes_by_name = name is not None
@@ -172,7 +177,8 @@ def _hide_assigned(match: re.Match[str]) -> str:
 
 
 @lru_cache(8)
-def _compile_spellings(secrets: frozenset[str]) -> re.Pattern[str]:
+def compile_spellings(secrets: frozenset[str]) -> re.Pattern[str]:
+    """Return a pattern that matches each of the secrets, however it is escaped."""
     longest_first = sorted(secrets, key=len, reverse=True)
     return re.compile("|".join(map(_build_secret_pattern, longest_first)) or "(?!)")  # "(?!)" matches nothing
 

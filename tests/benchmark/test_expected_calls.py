@@ -86,7 +86,7 @@ def test_a_served_result_knows_the_schemas_of_its_tasks_as_a_local_one_does(serv
 
 
 @pytest.mark.long
-def test_other_tasks_run_only_harmless_tools_and_store_no_key(service):
+def test_other_tasks_run_only_harmless_tools_and_store_no_key(service, caplog):
     rows = [{"prompt": "What is ticket 7 about?", "answer": "17"}]
     assert "not marked as read-only: close_ticket." in measure(service, rows, "--tools=mcp.json", exit_code=2)
     Path("schemas.json").write_text('[{"name": "wipe"}]')
@@ -97,7 +97,8 @@ def test_other_tasks_run_only_harmless_tools_and_store_no_key(service):
         "17" if asked["messages"][-1]["role"] == "tool" else make_call("show_ticket", number=7)
     )
     assert measure(service, rows, "--tools=mcp.json", "--set=episodes.allowed_tools=close_ticket")["greedy"] == 1
-    assert service.asked[-1]["messages"][-1]["content"] == "ticket 7, fetched with [hidden]"
+    assert service.asked[-1]["messages"][-1]["content"] == "ticket 7, issue_key='SHOP-12', fetched with [hidden]"
+    assert caplog.messages.count("hidden in the results of show_ticket: TICKETS_TOKEN") == 1
     assert not [file for file in Path("out").rglob("*") if file.is_file() and KEY.encode() in file.read_bytes()]
 
 

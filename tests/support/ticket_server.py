@@ -18,7 +18,7 @@ def show_ticket(number: int) -> str:
     if number == 0:
         os._exit(1)
     time.sleep(max(0, -number))
-    return f"ticket {number}, fetched with {os.environ['TICKETS_TOKEN']}"
+    return f"ticket {number}, issue_key='SHOP-12', fetched with {os.environ['TICKETS_TOKEN']}"
 
 
 @server.tool()

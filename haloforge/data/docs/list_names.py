@@ -98,7 +98,7 @@ def write_signature(value: Any) -> str:
 
 
 def simplify(parameter: inspect.Parameter) -> inspect.Parameter:
-    if type(parameter.default) is str:  # a secret is recognised in `api_key='…'`, and not with a type between
+    if type(parameter.default) is str:  # the default shows the type
         return parameter.replace(annotation=parameter.empty)
     if parameter.default is parameter.empty or type(parameter.default) in _LITERALS:
         return parameter

@@ -13,7 +13,6 @@ from typing import Any
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import PASSED
-from haloforge.core.secrecy import hide_secrets
 from haloforge.data.docs.reading import Section
 from haloforge.judge.api.verifiers import OutputRunner
 
@@ -61,7 +60,10 @@ def count_mentions(word: str, text: str) -> int:
 def list_public_names(
     library: str, sections: Sequence[Section], verifier_arguments: Mapping[str, Any]
 ) -> list[PublicName]:
-    """List what the library defines and exports, with its classes' members. Raises BadInput if its import fails."""
+    """List what the library defines and exports, with its classes' members. Raises BadInput if its import fails.
+
+    Signatures and docstrings still have their secrets.
+    """
     rows = _run_script(library, verifier_arguments)
 
     # A member that several classes share is listed once, with the class that the docs mention most.
@@ -84,4 +86,4 @@ def _run_script(library: str, verifier_arguments: Mapping[str, Any]) -> list[dic
     if verdict.status != PASSED:
         reason = (verdict.error or verdict.details).strip().rpartition("\n")[2]
         raise BadInput(f"the sandbox cannot import {library} ({reason}); name an environment that has it: --python ENV")
-    return list(hide_secrets(json.loads(printed.splitlines()[-1])))
+    return list(json.loads(printed.splitlines()[-1]))

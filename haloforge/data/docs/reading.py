@@ -5,13 +5,13 @@ from __future__ import annotations
 import logging
 import os
 import shutil
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
+from haloforge.core.masking.mask import SourceMask
 from haloforge.core.paths import format_path
-from haloforge.core.secrecy import hide_secrets
 from haloforge.core.texts import decode_text, open_unpacked
 from haloforge.data.docs.headings import split_markdown, split_plain_text
 from haloforge.judge.api.projects import list_not_ignored
@@ -43,7 +43,23 @@ class Section:
 
 
 def read_docs(paths: Iterable[str | Path]) -> list[Section]:
-    """Return the sections of these files and folders, in a fixed order.
+    """Return the sections of these files and folders, without secrets. Raises as `read_files`."""
+    return split_files(hide_in_files(read_files(paths), SourceMask()))
+
+
+def hide_in_files(texts: Mapping[Path, str], mask: SourceMask) -> dict[Path, str]:
+    # A key may have its name in a later file, and none in an earlier one. So the mask reads all of them first.
+    for file, text in texts.items():
+        mask.hide(text, format_path(file))
+    return {file: mask.hide(text, format_path(file)) for file, text in texts.items()}
+
+
+def split_files(texts: Mapping[Path, str]) -> list[Section]:
+    return [section for file, text in texts.items() for section in _split_file(file, text)]
+
+
+def read_files(paths: Iterable[str | Path]) -> dict[Path, str]:
+    """Return the texts of these files and folders, in a fixed order. They still have their secrets.
 
     Raises:
         BadInput: a path is missing, a named file is no text, or the docs are empty or over MAX_DOCS_BYTES.
@@ -51,7 +67,7 @@ def read_docs(paths: Iterable[str | Path]) -> list[Section]:
     """
     roots = [Path(path).expanduser() for path in paths]
     names = ", ".join(map(str, roots))
-    sections: list[Section] = []
+    texts = {}
     size = 0
     for file in _list_files(roots):
         try:
@@ -65,11 +81,11 @@ def read_docs(paths: Iterable[str | Path]) -> list[Section]:
         size += len(text.encode())
         if size > MAX_DOCS_BYTES:
             raise BadInput(f"the docs in {names} have over {MAX_DOCS_BYTES // 10**6} MB; name the files that matter")
-        sections += _split_file(file, hide_secrets(text))
+        texts[file] = text
 
-    if not sections:
+    if not split_files(texts):
         raise BadInput(f"there is no text in {names}; expected Markdown, reStructuredText, plain text or example code")
-    return sections
+    return texts
 
 
 def _list_files(roots: list[Path]) -> list[Path]:

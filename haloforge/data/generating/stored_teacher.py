@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -61,6 +61,8 @@ class StoredTeacher:
     budget: TokenBudget
     at_once: int | None = None
     quiet: bool = False
+    hide: Callable[[str], str] = str
+    """Applied to each question as it is sent."""
     open_requests: int = 0
     _failed_requests: Counter[str] = field(default_factory=Counter)
     _connection: AsyncExitStack | None = None
@@ -90,7 +92,7 @@ class StoredTeacher:
             stage.done += 1
 
         async with show_progress(self.quiet, stage):
-            prompts = [(question, system, question.text) for question in questions]
+            prompts = [(question, system, self.hide(question.text)) for question in questions]
             await ask_within_budget(self.backend, prompts, take, self.budget, self.at_once or self.backend.at_once)
 
     async def aclose(self) -> None:

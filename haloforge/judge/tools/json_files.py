@@ -14,6 +14,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
+from haloforge.core.masking.given import Keys, list_named_keys, list_servers_keys
 from haloforge.core.secrecy import map_values, note_secrets
 from haloforge.core.texts import read_text
 from haloforge.judge.tools.parameters import Schema
@@ -39,6 +40,8 @@ class Server(BaseModel):
     cwd: str | None = Field(None, repr=False)
     url: str = Field("", repr=False)
     headers: dict[str, str] = Field({}, repr=False)
+    keys: Keys = Field({}, repr=False)
+    """The keys among all these, which must not come back in a result. It is no part of the file."""
 
 
 @dataclass(frozen=True)
@@ -95,21 +98,26 @@ def _read_server(name: str, entry: dict[str, Any], path: Path) -> Server:
     folder = path.absolute().parent
     project = folder.parent if folder.name in _ASSISTANTS_FOLDERS else folder
     variables = {**os.environ, "workspaceFolder": str(project), "userHome": str(Path.home())}
+    used_variables = {}
 
     def look_up(match: re.Match[str]) -> str:
         value = variables.get(match[1], match[2])
         if value is None:
             advice = "write ${env:NAME} there" if ":" in match[1] else "export it"
             raise BadInput(f"{path}: the server {name} needs {match[1]}, which is no variable here; {advice}")
+        used_variables[match[1]] = value
         return value
 
     entry = map_values(lambda value, _: _VARIABLE.sub(look_up, value) if isinstance(value, str) else value, entry)
     note_secrets(entry, wary=True)
     try:
-        server = Server.model_validate(entry | {"name": name})
+        server = Server.model_validate(entry | {"name": name, "keys": {}})
     except ValidationError as e:
         (problem, *_) = e.errors()
         raise BadInput(f"{path}: the server {name}: {problem['loc'][0]}: {problem['msg']}") from None
     if not (server.command or server.url):
         raise BadInput(f'{path}: the server {name} has neither "command" nor "url"')
+
+    server.keys = list_servers_keys(server.env | server.headers, [*server.args, server.url])
+    server.keys |= list_named_keys(used_variables)  # only the variable's name may tell that `${TOKEN}` is a key
     return server

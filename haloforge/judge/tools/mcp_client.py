@@ -12,6 +12,7 @@ from functools import partial
 from typing import NamedTuple, TextIO
 
 from haloforge.core.errors import MissingTool, RunStopped, find_first_error
+from haloforge.core.masking.mask import Mask
 from haloforge.core.records import ToolCall
 from haloforge.core.secrecy import hide_secrets
 from haloforge.judge.tools.json_files import Server, make_schema
@@ -53,6 +54,7 @@ class Connection:
 
     def __init__(self, server: Server) -> None:
         self._server = server
+        self._mask = Mask(server.keys)
         self._lock = threading.RLock()
         self._opened = ExitStack()
         self._link: _Link | None = None
@@ -70,7 +72,7 @@ class Connection:
             tools += page.tools
             cursor = page.next_cursor
             if not cursor and len(tools) <= MAX_TOOLS:
-                return [_describe(tool) for tool in tools]
+                return [self._describe(tool) for tool in tools]
         raise self._make_error(f"has more than {MAX_TOOLS} tools")
 
     def call(self, call: ToolCall, timeout_s: float) -> ToolResult:
@@ -83,19 +85,27 @@ class Connection:
                 return report_failure(TIMEOUT, f"{call.name} did not return within {timeout_s:g} s")
             if e.code == CONNECTION_CLOSED:
                 self._disconnect(link)
-            return report_failure(ERROR, hide_secrets(str(e)))
+            return report_failure(ERROR, self._hide(str(e), call))
         except Exception as e:  # the transports have errors of their own, and a result may break its schema
             self._disconnect(link)
-            return report_failure(ERROR, hide_secrets(f"{call.name} failed: {e}"))
+            return report_failure(ERROR, self._hide(f"{call.name} failed: {e}", call))
 
         parts = [part.text if isinstance(part, TextContent) else f"[{part.type}]" for part in result.content]
-        text = hide_secrets("\n".join(parts) or json.dumps(result.structured_content, ensure_ascii=False))
+        text = self._hide("\n".join(parts) or json.dumps(result.structured_content, ensure_ascii=False), call)
         return report_failure(ERROR, text) if result.is_error else ToolResult(text)
 
     def close(self) -> None:
         with self._lock, suppress(Exception):  # a server that has died cannot say goodbye
             self._link = None
             self._opened.close()
+
+    def _hide(self, result: str, call: ToolCall) -> str:
+        return str(self._mask.hide(result, f"the results of {call.name}"))
+
+    def _describe(self, tool: mcp.Tool) -> ServerTool:
+        schema = make_schema(tool.name, tool.description or "", tool.input_schema)
+        is_read_only = bool(tool.annotations and tool.annotations.read_only_hint)
+        return ServerTool(tool.name, self._mask.hide(schema, f"the schema of {tool.name}"), is_read_only)
 
     def _disconnect(self, link: _Link) -> None:
         with self._lock:
@@ -122,7 +132,8 @@ class Connection:
         return _Link(portal, client)
 
     def _make_error(self, reason: str) -> RunStopped:
-        return RunStopped(f"the MCP server {self._server.name} {hide_secrets(reason, wary=True).strip()}")
+        reason = hide_secrets(reason, known=self._server.keys, wary=True)
+        return RunStopped(f"the MCP server {self._server.name} {reason.strip()}")
 
 
 @asynccontextmanager
@@ -137,11 +148,6 @@ async def _open_client(server: Server, messages: TextIO) -> AsyncIterator[mcp.Cl
             http = httpx2.AsyncClient(headers=server.headers, timeout=httpx2.Timeout(START_S, read=None))
             transport = streamable_http_client(server.url, http_client=await stack.enter_async_context(http))
         yield await stack.enter_async_context(mcp.Client(transport, read_timeout_seconds=START_S))
-
-
-def _describe(tool: mcp.Tool) -> ServerTool:
-    schema = make_schema(tool.name, tool.description or "", tool.input_schema)
-    return ServerTool(tool.name, hide_secrets(schema), bool(tool.annotations and tool.annotations.read_only_hint))
 
 
 def _read_end(file: TextIO) -> str:

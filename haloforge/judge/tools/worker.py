@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import math
+import os
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
@@ -11,8 +12,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from haloforge.core.errors import HaloforgeError, RunStopped
+from haloforge.core.masking.given import list_named_keys
+from haloforge.core.masking.mask import Mask
 from haloforge.core.records import ToolCall
-from haloforge.core.secrecy import hide_secrets
 from haloforge.judge.kinds.reward.contracts import wait_for
 from haloforge.judge.tasks.values import convert_types
 from haloforge.judge.tools.definitions import ENVIRONMENT_COLUMN, ToolSettings, UsersTools, list_methods
@@ -48,6 +50,7 @@ class _Worker:
         self._tools = UsersTools(settings)
         self._functions = self._tools.functions
         self._leaks = LeakDetector()
+        self._mask = Mask(list_named_keys(os.environ))
 
     def is_leaking(self) -> bool:
         return self._leaks.is_leaking()
@@ -89,7 +92,9 @@ class _Worker:
         for name in dir(self._environment):
             with suppress(Exception):  # a property may raise anything
                 value = getattr(self._environment, name)
-                literal = repr(hide_secrets(value) if isinstance(value, str) else _make_plain(value))
+                if isinstance(value, str):  # samples store the copy
+                    value = self._mask.hide(value, f"the environment's attribute {name}")
+                literal = repr(_make_plain(value))
                 if not name.startswith("__") and len(literal) <= MAX_ATTRIBUTE_CHARACTERS:
                     ast.literal_eval(literal)
                     attributes[name] = literal

@@ -56,3 +56,9 @@ def test_a_folder_outside_any_repository_needs_no_git(tmp_path, monkeypatch):
     (tmp_path / "tax.py").write_text("print(1)")
     monkeypatch.setenv("PATH", "")
     assert len(read_docs([tmp_path])) == 1
+
+
+def test_a_key_that_one_file_names_is_hidden_in_all(tmp_path):
+    (tmp_path / "README.md").write_text('Client("made-up-4711")')
+    (tmp_path / "example.py").write_text('API_KEY = "made-up-4711"')
+    assert [section.text for section in read_docs([tmp_path])] == ['Client("[hidden]")', 'API_KEY = "[hidden]"']

@@ -74,7 +74,14 @@ def generate_from_docs(
     judge.verifier.prepare(["python" if plan.subject.is_library else plan.subject.name])
     with hold_output(output), closing(Store(output)) as store:
         teacher = StoredTeacher(backend, store, budget, at_once, quiet)
+        if plan.earlier and _count_replies(plan.earlier, store) > _count_replies(plan, store):
+            plan = plan.earlier
+            teacher.hide = plan.mask.hide_again  # that plan's masking has missed some secrets
         return asyncio.run(_Generation(plan, teacher, judge, output, store, quiet).run())
+
+
+def _count_replies(plan: DocsPlan, store: Store) -> int:
+    return sum(question.id in store.replies for question in (*plan.first_pass, *plan.later_passes))
 
 
 @dataclass

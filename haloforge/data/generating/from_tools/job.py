@@ -6,11 +6,12 @@ import asyncio
 import json
 from collections.abc import Iterator, Sequence
 from contextlib import aclosing, closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from haloforge.core.errors import BadInput
 from haloforge.core.files import hold_output
+from haloforge.core.masking.mask import SourceMask
 from haloforge.core.records import Task
 from haloforge.data.generating.backends import Backend, TokenBudget
 from haloforge.data.generating.from_tools.checks import SchemaChecker, read_written_task, require_agreement
@@ -19,6 +20,7 @@ from haloforge.data.generating.from_tools.questions import (
     WRITING_SYSTEM,
     Function,
     Question,
+    list_earlier_ids,
     plan_questions,
     split_reply,
     write_second_question,
@@ -37,6 +39,8 @@ class ToolsPlan:
     """All that may be sent to the teacher, besides its own requests."""
 
     functions: Sequence[Function]
+    shown_functions: Sequence[Function]
+    """The same without secrets, as the teacher gets them."""
     checker: SchemaChecker
     questions: Sequence[Question]
 
@@ -67,7 +71,9 @@ def plan_from_tools(names: Sequence[str], count: int | None, per_question: int) 
     """Describe the tools that `--tools` names, and word the requests. Raises BadInput or MissingTool."""
     schemas = UsersTools(ToolSettings(names)).list_schemas(Task("", "", tests_kind="calls"))
     functions = [json.loads(schema)["function"] for schema in schemas]
-    return ToolsPlan(functions, SchemaChecker(functions), plan_questions(functions, count, per_question))
+    mask = SourceMask()
+    shown = [mask.hide(function, f"the schema of {function['name']}") for function in functions]
+    return ToolsPlan(functions, shown, SchemaChecker(functions), plan_questions(shown, count, per_question))
 
 
 def generate_from_tools(
@@ -98,10 +104,12 @@ class _Generation:
         # The tasks of one reply make one second question, so that this stays the same when the command is repeated.
         rows_by_question: dict[Question, list[Row]] = {}
         async with aclosing(self.teacher):
-            for question in await self.teacher.ask(WRITING_SYSTEM, self.plan.questions):
+            first_questions = [self._find_earlier_reply(question) for question in self.plan.questions]
+            for question in await self.teacher.ask(WRITING_SYSTEM, first_questions):
                 if rows := self._read_rows(question):
                     requests = [row["prompt"] for row in rows]
-                    rows_by_question.setdefault(write_second_question(self.plan.functions, requests), rows)
+                    second_question = write_second_question(self.plan.shown_functions, requests)
+                    rows_by_question.setdefault(self._find_earlier_reply(second_question), rows)
             answered = await self.teacher.ask(ANSWERING_SYSTEM, list(rows_by_question))
 
         known_requests = {normalise_text(row["prompt"]) for row in self.store.kept.values()}
@@ -110,6 +118,14 @@ class _Generation:
             for number, row in enumerate(rows_by_question[question], 1):
                 if not self._is_decided(row["wish"]):
                     self._decide(row, second_answers.get(number), known_requests)
+
+    def _find_earlier_reply(self, question: Question) -> Question:
+        """Return the question with the id under which an earlier release has stored its reply, if one has."""
+        if self.store.replies and question.id not in self.store.replies:
+            for earlier_id in list_earlier_ids(question, self.plan.shown_functions, self.plan.functions):
+                if earlier_id in self.store.replies:
+                    return replace(question, earlier_id=earlier_id)
+        return question
 
     def _read_reply(self, question: Question) -> dict[int, Row]:
         return split_reply(remove_thoughts(self.store.replies[question.id]["reply"]))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import random
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from itertools import cycle, islice
@@ -78,10 +78,12 @@ class Wish:
 class Question:
     text: str
     wishes: tuple[Wish, ...] = ()
+    earlier_id: str = ""
+    """The id of its stored reply, if it was worded otherwise when it was asked."""
 
     @property
     def id(self) -> str:
-        return hashlib.sha256(self.text.encode()).hexdigest()[:12]
+        return self.earlier_id or hashlib.sha256(self.text.encode()).hexdigest()[:12]
 
 
 def plan_questions(functions: Sequence[Function], count: int | None, per_question: int) -> list[Question]:
@@ -107,6 +109,17 @@ def write_second_question(functions: Sequence[Function], requests: Sequence[str]
     return Question(_join_parts(functions, "The requests:", lines, _ANSWERING_RULES))
 
 
+def list_earlier_ids(question: Question, shown: Sequence[Function], functions: Sequence[Function]) -> Iterator[str]:
+    """Yield the ids that the question had in release 0.7, which masked its whole text, and a server's schemas twice.
+
+    Args:
+        shown: the functions as the question has them, without secrets.
+    """
+    for earlier in (functions, hide_secrets(functions)):
+        text = question.text.replace(_format_schemas(shown), _format_schemas(earlier))
+        yield Question(hide_secrets(text)).id
+
+
 def split_reply(reply: str) -> dict[int, dict[str, Any]]:
     """Return the objects of a reply by their number, wherever they stand in it."""
     objects: dict[int, dict[str, Any]] = {}
@@ -128,7 +141,10 @@ def _shuffle_needs(function: Function, rng: random.Random) -> list[Need]:
     return rng.sample(needs, len(needs))
 
 
+def _format_schemas(functions: Sequence[Function]) -> str:
+    return "\n".join(json.dumps(function, ensure_ascii=False) for function in functions)
+
+
 def _join_parts(functions: Sequence[Function], heading: str, lines: Sequence[str], rules: str) -> str:
-    schemas = "\n".join(json.dumps(function, ensure_ascii=False) for function in functions)
     numbered = "\n".join(f"{number}. {line}" for number, line in enumerate(lines, 1))
-    return str(hide_secrets(f"The assistant's functions:\n{schemas}\n\n{heading}\n{numbered}\n\n{rules}"))
+    return f"The assistant's functions:\n{_format_schemas(functions)}\n\n{heading}\n{numbered}\n\n{rules}"

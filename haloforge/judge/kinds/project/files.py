@@ -144,7 +144,7 @@ def _ask_git(folder: Path) -> _GitFiles:
 
 def _choose_repository(folder: Path, scratch: str) -> tuple[str, ...]:
     """Return git's options for reading a folder. If no repository has it, make an empty one in `scratch`."""
-    # Asked about ".", git would take a rule for some of the folder's files, such as `examples/*`, for one on the folder.
+    # Asked about ".", git would take a rule on the folder's files, such as `examples/*`, for one on the folder.
     answer = _run_git(folder, "check-ignore", "-q", os.path.realpath(folder))
     if answer.returncode == 1:  # 0: all of it is ignored; 128: no repository
         return ()

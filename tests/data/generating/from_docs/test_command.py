@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from haloforge.core.masking.mask import SourceMask
+from haloforge.core.secrecy import hide_secrets
 from haloforge.data.generating.from_docs import wishes
 from tests.support.cli import app
 from tests.support.own_library import make_project
@@ -200,3 +202,28 @@ def test_a_local_teacher_is_asked_in_our_own_engine(tmp_path):
     assert "at this machine" in result.output
     assert "0 of 1 tasks kept" in result.output, "its weights are random"
     assert [bool(row["reply"]) for row in read_rows("tasks.replies")] == [True]
+
+
+WITH_KEY = MANUAL.replace("counts.", 'counts, by sort_key="name".\n\nENVIRON["SHOP_API_KEY"] = "made-up-value1"')
+
+
+def test_the_docs_lose_their_secret_alone_and_the_command_names_it(service, caplog):
+    Path("manual.md").write_text(WITH_KEY)
+    service.answer = teach(TASKS)
+    generate(service, *AWK, "--limit=1")
+    assert "hidden in manual.md: SHOP_API_KEY" in caplog.messages
+    assert 'sort_key="name".\n\nENVIRON["SHOP_API_KEY"] = "[hidden]"' in get_question(service.asked[0])
+
+
+def test_an_output_that_was_begun_under_the_earlier_masking_pays_for_no_reply_twice_and_sends_no_key(service):
+    Path("manual.md").write_text(WITH_KEY)
+    service.answer = teach(TASKS)
+    with pytest.MonkeyPatch.context() as as_earlier:
+        as_earlier.setattr(SourceMask, "hide", lambda _, text, place: hide_secrets(text))
+        generate(service, *AWK, "--limit=2")
+    assert "made-up-value1" in get_question(service.asked.pop())
+
+    generate(service, *AWK, "--limit=4")
+    (second_pass,) = service.asked
+    assert "together with" in get_question(second_pass)
+    assert "made-up-value1" not in get_question(second_pass)

@@ -10,6 +10,9 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from haloforge.core.masking.mask import SourceMask
+from haloforge.core.secrecy import hide_secrets
+from haloforge.data.generating.from_tools import questions
 from haloforge.judge.importers.task_files import read_prompts
 from tests.support.cli import app
 
@@ -87,3 +90,32 @@ def test_a_dry_run_sends_nothing_and_a_limit_resumes_without_asking_twice(servic
     assert "requests are left" in generate(service, "--limit=30", "--max-tokens=200")
     assert "30 of 30 tasks kept" in generate(service, "--limit=30")
     assert len(service.asked) == 6
+
+
+def write_schema_with_key():
+    properties = PARAMETERS["properties"] | {"api_key": {"type": "string", "default": "made-up-value"}}
+    function = {"name": "close", "description": "As sort_key='age'.", "parameters": {"properties": properties}}
+    Path("schemas.json").write_text(json.dumps([function]))
+
+
+def test_a_schema_loses_its_secret_alone_and_the_command_names_it(service, caplog):
+    write_schema_with_key()
+    service.answer = make_teacher()
+    generate(service, "--limit=2")
+    assert "hidden in the schema of close: the default of api_key" in caplog.messages
+    assert "sort_key='age'" in json.dumps(service.asked)
+    assert "made-up-value" not in json.dumps(service.asked)
+
+
+def test_replies_that_were_stored_under_the_earlier_masking_are_not_paid_for_again(service):
+    write_schema_with_key()
+    service.answer = make_teacher()
+    join_parts = questions._join_parts
+    with pytest.MonkeyPatch.context() as as_earlier:
+        as_earlier.setattr(SourceMask, "hide", lambda _, data, place: data)
+        as_earlier.setattr(questions, "_join_parts", lambda *parts: hide_secrets(join_parts(*parts)))
+        generate(service, "--limit=2")
+    assert len(service.asked) == 2
+
+    generate(service, "--limit=2")
+    assert len(service.asked) == 2

@@ -26,6 +26,7 @@ from haloforge.config import ClusterBlock
 from haloforge.core import leash, paths
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.usage_reports import turn_off_usage_reports
 from haloforge.hardware import devices, formats
 from haloforge.hardware.devices import Gpu
 from haloforge.hardware.formats import Device
@@ -222,6 +223,7 @@ def _start_local(options: dict[str, Any]) -> Any:
     Raises RunStopped if the second try fails too.
     """
     devices.move_amd_visibility()
+    turn_off_usage_reports()  # Ray's workers inherit this
     for variable, value in (START_TIMEOUTS | SLOW_POLLING).items():
         os.environ.setdefault(variable, value)
     os.environ.setdefault("RAY_worker_niceness", "0")  # at Ray's default of 15, a busy program takes 96% of a core

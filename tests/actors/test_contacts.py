@@ -14,6 +14,7 @@ import tempfile
 
 import pytest
 
+from haloforge.core.usage_reports import OPT_OUTS
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.internals("ray")
@@ -37,18 +38,20 @@ def refuse_other_hosts(event, arguments):
 sys.addaudithook(refuse_other_hosts)
 """
 OWN_RAY = """
-import contextlib, sys, time, ray
+import contextlib, os, sys, time, ray
 from haloforge.actors import cluster, ray_internals
 
 if "--as-ray-is" in sys.argv:
     ray_internals.prevent_usage_reports = contextlib.nullcontext
 with cluster.connect("contacts"):
     print(ray.get(ray.remote(lambda: 6 * 7).remote()))
+    print("opt-out:", ray.get(ray.remote(lambda: os.getenv("ORT_DISABLE_TELEMETRY")).remote()))
     time.sleep(2)
 """
 HEAD = f"""
 trap '{ROOT}/cluster/stop.sh' EXIT
-{ROOT}/cluster/head.sh --node-ip-address=127.0.0.2 && {ROOT}/cluster/submit.sh python -c 'print(6 * 7)'
+{ROOT}/cluster/head.sh --node-ip-address=127.0.0.2 && {ROOT}/cluster/submit.sh python -c '
+import os; print(6 * 7, "opt-out:", os.getenv("ORT_DISABLE_TELEMETRY"))'
 """
 
 
@@ -62,12 +65,14 @@ def list_refused_hosts(tmp_path, *command, **more_variables):
     refused.touch()
     (tmp_path / "sitecustomize.py").write_text(HOOK)
     variables = {name: one for name, one in os.environ.items() if not name.lower().endswith("_proxy")}
+    variables = {name: one for name, one in variables.items() if name not in OPT_OUTS}
     variables = {name: one for name, one in variables.items() if not name.startswith("RAY_")} | more_variables
     variables |= {"HOME": str(home), "REFUSED": str(refused), "PYTHONPATH": f"{tmp_path}:{ROOT}"}
     with tempfile.TemporaryDirectory() as short:  # Ray's sockets need a short path
         variables |= {"RAY_TMPDIR": short, "PYTHON": sys.executable, "HALOFORGE_HOME": str(tmp_path / "results")}
         done = subprocess.run([*isolate, *command], env=variables, cwd=home, capture_output=True, text=True)
     assert "42" in done.stdout.split(), done.stdout + done.stderr
+    assert "opt-out: 1" in done.stdout, "Ray's workers and jobs have the opt-outs of native libraries"
     assert not (home / "ray_bootstrap_config.yaml").exists()
     return set(refused.read_text().split())
 

@@ -22,7 +22,7 @@ _NAME = re.compile(r"(?<![\w-])(?:(?i:api|access|auth|secret|licen[cs]e)[ .](?=(
 # What may stand between a name and its value.
 _CLOSERS = r"""(?:\\?["'`]|\*\*)?(?:\[\d*\]| ?[)\]]{1,2})?"""
 _TYPE = r"""(?:[ \t]*+:(?:[^=\n"(),]{1,40}?| ?[\w.]++\[[^\n]{1,120}?\](?= =))|[ \t]++(?:string|\[\]byte|As String))??"""
-_OPERATOR = r"(?:\|\|=|\?\?=|[:!=?]?==?(?!>)|=>|<-|:-?|\|\||\?\?|\bor\b|\.unwrap_or\w*\((?:\|\w*\|)?)"
+_OPERATOR = r"(?:\|\|=|\?\?=|[:!=?]?==?(?!>)|=>|<-|:-?|\|\||\?\?|\bor\b(?! `)|\.unwrap_or\w*\((?:\|\w*\|)?)"
 _WRAPPER = (
     r"(?:(?:\[\]byte|(?:new )?(?:[\w.:]*Secret\w*|String)|String::from|Buffer\.from|Some|str|bytes(?:\.fromhex)?"
     r"|[\w.]*b64decode|[\w.]*[Ff]ield(?=\(default))?\(\s*+(?:default ?= ?)?|\*|&(?!')|\\\n\s*+){0,4}"

@@ -16,7 +16,9 @@ TEMPLATE = re.compile(r"\{\w*\}|\{\{|\$[{(]|%[sv(]|^\$[A-Za-z_]+$|^<.*>|^[{%].*[
 
 _RUN = re.compile(r"[A-Za-z\d]{8,}")
 _PIECE = re.compile(r"[A-Z]?[a-z]+|[A-Z]+|\d+")
-_NO_WORD = re.compile(r"[A-Za-z]\d{6}|\d{6}[A-Za-z]|[a-z]{20}|[A-Z]{20}")
+_LONG_NUMBER_IN_WORD = re.compile(r"[A-Za-z]\d{6}|\d{6}[A-Za-z]")
+_MANY_LETTERS = re.compile(r"[a-z]{20}|[A-Z]{20}")
+_UNSPEAKABLE = re.compile(r"[b-df-hj-np-tv-z]{5}", re.I)
 _PREFIXED = re.compile(rf"(?<![\w-])(?P<prefix>{KEY_PREFIXES})(?P<body>[\w-]{{8,}})")
 _ORDINARY_PREFIXES = ("hf_", "npm_", "pypi-", "sk-", "xai-", "github_pat_")
 """Names begin with these too: `hf_hub_download`, `sk-learn-tools`."""
@@ -57,7 +59,8 @@ def looks_random(value: str) -> bool:
         return False
     pieces = _PIECE.findall(" ".join(runs))
     has_short_pieces = sum(map(len, pieces)) <= MAX_RANDOM_PIECE_LENGTH * len(pieces)
-    return has_short_pieces or bool(_NO_WORD.search(value))
+    is_gibberish = _MANY_LETTERS.search(value) and _UNSPEAKABLE.search(value)
+    return has_short_pieces or bool(is_gibberish or _LONG_NUMBER_IN_WORD.search(value))
 
 
 def find_formats(text: str) -> Iterator[Secret]:

@@ -102,6 +102,8 @@ def test_a_generated_key_is_hidden_even_if_it_looks_like_a_template_or_a_path(ke
             'secret_key: "Optional[str]"',
             "SIGN_KEY = 0x0004",
             "cost_per_token=1e-06",
+            "tokens = {'commentsandwhitespace': []}",
+            "From `api_key` or `api_key_file`.",
         ),
     ],
 )

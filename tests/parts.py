@@ -29,6 +29,7 @@ PARTS = {
     "rehearsals": ("rehearsals",),
     "card": ("rehearsals/card",),
     "card-report": ("rehearsals/card/test_report.py",),
+    "card-bench": ("rehearsals/card/test_bench_gpu.py",),
     "card-memory": ("rehearsals/card/test_large_model.py", "rehearsals/card/test_trainer_memory.py"),
     "card-faults": ("rehearsals/card/test_accidents.py", "rehearsals/card/test_engine.py"),
     "families": ("end_to_end/test_families.py",),

@@ -14,7 +14,7 @@ jobs:
       fail-fast: false
       matrix:
         part: [commands, verifiers, sandbox, conformance, models, families, runs, benchmark, chaos, chaos-driver, hosts,
-               docs, vision, public-models, mining, projects, rehearsals, card, card-report, card-memory, card-faults]
+               docs, vision, public-models, mining, projects, rehearsals, card, card-report, card-bench, card-memory, card-faults]
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:

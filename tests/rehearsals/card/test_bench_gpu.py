@@ -21,9 +21,12 @@ PEERS = ("trl-7b", "trl-repairs", "script-repairs", "script-7b")
 
 
 def provide_inputs(folder, small_base, task_count):
-    folder.mkdir(parents=True)
-    for name in (inputs.SMALL_MODEL, inputs.WIDE_MODEL):
-        (folder / name).symlink_to(small_base / "base")
+    model = shutil.copytree(small_base / "base", folder / inputs.SMALL_MODEL)
+    (folder / inputs.WIDE_MODEL).symlink_to(model)
+    # The peers stop only at the tokenizer's end token, which in granite also ends a turn.
+    settings = json.loads((model / "tokenizer_config.json").read_text())
+    (model / "tokenizer_config.json").write_text(json.dumps(settings | {"eos_token": "<|im_end|>"}))
+
     rows = itertools.cycle(map(json.loads, (small_base / "prompts.jsonl").read_text().splitlines()))
     cases = [[{"input": f"{number}\n", "output": f"{2 * number}\n"}] for number in range(1, task_count + 1)]
     lines = [json.dumps(next(rows) | {"tests": tests}) + "\n" for tests in cases]  # equal tasks would count as one

@@ -24,6 +24,7 @@ from trl import GRPOConfig, GRPOTrainer
 from benchmarks.pace.timeline import Checkpoint, add_to_timeline, read_timeline
 from benchmarks.pace.work import Work, open_peer_sheet, write_peer_work
 from haloforge.config import RaftConfig
+from haloforge.core.usage_reports import turn_off_usage_reports
 from haloforge.rewards import load_rows, make_code_reward
 from haloforge.run.loop.policy import END_OF_BLOCK
 
@@ -145,6 +146,7 @@ def main() -> None:
     parser.add_argument("--whole-functions", action="store_true", help="allow long answers, up to their closing fence")
     options = parser.parse_args()
 
+    turn_off_usage_reports()
     if torch.cuda.is_available():
         # Both spare TRL a wait that haloforge does not have: for nvcc, and for cuDNN's plan of each new length.
         os.environ["VLLM_USE_FLASHINFER_SAMPLER"] = "0"

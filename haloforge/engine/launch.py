@@ -12,6 +12,7 @@ from typing import Any
 
 from haloforge.core.cpus import count_cpus
 from haloforge.core.errors import BadInput, MissingTool
+from haloforge.core.usage_reports import OPT_OUTS
 from haloforge.engine import vllm_internals
 from haloforge.engine.drafts import MAX_DRAFT_TOKENS
 from haloforge.engine.settings import EngineSettings, round_up_rank
@@ -226,10 +227,9 @@ def set_environment(scratch: str, settings: EngineSettings) -> Iterator[None]:
     if settings.sleep_mode == "sleep":
         os.environ.update(limit_pinned_cache())
     os.environ.update(
+        OPT_OUTS,
         VLLM_RPC_BASE_PATH=scratch,
         TMPDIR=scratch,
-        VLLM_NO_USAGE_STATS="1",
-        DO_NOT_TRACK="1",
         HF_HUB_OFFLINE="1",
         TOKENIZERS_PARALLELISM="false",
         VLLM_LOGGING_LEVEL="DEBUG" if debug else original_environ.get("VLLM_LOGGING_LEVEL", "ERROR"),

@@ -12,7 +12,7 @@ from typing import Any
 from haloforge.actors.demo_base import ensure_trained
 from haloforge.actors.group import start_actors, sync_restarts_engine, takes_adapters
 from haloforge.actors.metrics import RayMetrics, watch_gpus
-from haloforge.actors.planning import ClusterPlan, plan_cluster
+from haloforge.actors.planning import plan_cluster
 from haloforge.actors.progress_bar import show_progress_bar
 from haloforge.actors.sft import TrainingPlacement
 from haloforge.actors.tools import start_tools
@@ -122,7 +122,8 @@ async def set_up_run(
         with progress.during(Stage("start engine, trainer and verifiers")):
             tools = await stack.enter_async_context(start_tools(plan))
             actors = await stack.enter_async_context(start_actors(cluster, start, plan))
-        _record_identity(folder, identity, config, prepared, plan)
+        machines = {"nodes": plan.nodes, "gpu_plan": asdict(plan.gpus)}
+        _record_identity(folder, identity, config, prepared, machines)
         stack.enter_context(keep_provenance(folder, provenance, prepared.find_changes(folder, provenance)))
         # a live view, so machines that join later appear too
         progress_file.facts["machines"] = actors.verifier.fingerprints.keys()
@@ -176,7 +177,7 @@ def _choose_general_tasks(config: RaftConfig, prepared: PreparedRun) -> GeneralT
 
 
 def _record_identity(
-    folder: RunFolder, identity: dict[str, Any], config: RaftConfig, prepared: PreparedRun, plan: ClusterPlan
+    folder: RunFolder, identity: dict[str, Any], config: RaftConfig, prepared: PreparedRun, machines: dict[str, Any]
 ) -> None:
     """Store the run's identity and settings. Call it after the actors start, so that no refused setting is stored."""
     prepared.record_tasks(folder, config)
@@ -184,7 +185,7 @@ def _record_identity(
     run["name"] = folder.path.name
     run["set_keys"] = list(prepared.set_keys)
     folder.write_config(config.model_dump(mode="json"))
-    folder.write_json("versions.json", {**collect_versions(), "nodes": plan.nodes, "gpu_plan": asdict(plan.gpus)})
+    folder.write_json("versions.json", collect_versions() | machines)
     curriculum = prepared.make_curriculum(config, folder)
     curriculum.store_schedule()
     run["trainers_form"] = curriculum.leader.statistics["run"]["trainers_form"]

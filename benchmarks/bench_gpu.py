@@ -26,7 +26,7 @@ from haloforge.readiness.machine_report import TIME_WAS_UP, PartOutcome, run_par
 
 MINUTES = 20
 PART_SHARE = 0.3
-"""The share of the time that one part may take, so that a slow one leaves time for others."""
+"""The share of the time that a part may take, so that a slow one leaves time for those after it."""
 
 
 def measure(name: str, folder: Path, seconds: float) -> PartOutcome:
@@ -58,7 +58,9 @@ def measure_in_turn(names: Sequence[str], folder: Path, minutes: float) -> bool:
     has_failed = False
     unfinished = []
     for name in names:
-        seconds = min(PART_SHARE * 60 * minutes, deadline - time.monotonic())
+        seconds = deadline - time.monotonic()
+        if name != names[-1]:
+            seconds = min(seconds, PART_SHARE * 60 * minutes)
         if seconds < 2 * parts.STOP_S:
             unfinished.append(name)
             continue

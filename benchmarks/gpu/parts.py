@@ -29,6 +29,7 @@ from benchmarks.pace.work import read_peer_work
 from haloforge.config import recipe
 from haloforge.engine.output import redirect_output
 from haloforge.hardware.devices import GIB
+from haloforge.readiness.machine_report import TIME_WAS_UP
 from haloforge.readiness.on_device import Figures, show_one_gpu
 from haloforge.rewards.rows import read_tasks
 
@@ -64,6 +65,11 @@ class Trial:
     deadline: float
 
     @property
+    def run(self) -> Path:
+        """The folder of haloforge's run."""
+        return self.folder / "run"
+
+    @property
     def peak_flops(self) -> float:
         return 1e12 * json.loads((self.folder.parent / f"{CARD}.json").read_text())["figures"][PEAK]
 
@@ -71,14 +77,18 @@ class Trial:
     def training_minutes(self) -> float:
         return TRAINING_SHARE * self.seconds / 60
 
-    def run(self, *command: str | Path, folder: Path | None = None) -> None:
-        """Run a job, and interrupt it if the time is up. Raises CalledProcessError if it fails before that."""
-        with subprocess.Popen(command, cwd=folder) as job:
+    def run_job(self, *command: str | Path) -> Figures:
+        """Run haloforge until it ends or the time is up, and describe its run. Raises CalledProcessError."""
+        ending: Figures = {}
+        # A Ray job uploads the current folder, so that must be a small one.
+        with card.watch_card() as readings, subprocess.Popen(command, cwd=self.folder) as job:
             try:
                 if job.wait(self.deadline - STOP_S - time.monotonic()):
                     raise subprocess.CalledProcessError(job.returncode, command)
             except subprocess.TimeoutExpired:
                 job.send_signal(signal.SIGINT)
+                ending = {"not finished": TIME_WAS_UP}
+        return ending | self.describe_run(readings)
 
     def run_peer(self, job: str, model: str, tasks: str, *flags: str) -> Figures:
         """Run a module of benchmarks/pace, and describe its work."""
@@ -86,11 +96,11 @@ class Trial:
         limits = (f"--minutes={self.training_minutes}", f"--samples={min(MAX_SAMPLES, cycle_samples)}")
         arguments = (self.inputs / model, self.inputs / tasks, self.folder, *limits)
         with card.watch_card() as readings:
-            self.run(sys.executable, "-m", f"benchmarks.pace.{job}", *arguments, *flags)
+            subprocess.run([sys.executable, "-m", f"benchmarks.pace.{job}", *arguments, *flags], check=True)
         return figures.describe_work(read_peer_work(self.folder), readings, self.inputs / model, self.peak_flops)
 
     def describe_run(self, readings: Sequence[card.Reading]) -> Figures:
-        return figures.describe_run(self.folder / "run", readings, card.read_card().total_bytes, self.peak_flops)
+        return figures.describe_run(self.run, readings, card.read_card().total_bytes, self.peak_flops)
 
     def score_race(self) -> Figures:
         scoring = score_until_arrival(str(self.inputs / SMALL_MODEL), self.inputs / DEV_REPAIRS, self.folder, TARGET)
@@ -105,14 +115,12 @@ def measure_card(_trial: Trial) -> Figures:
 
 
 def run_demo(trial: Trial) -> Figures:
-    job = ("python", "-m", "haloforge.raft", f"--config={trial.inputs / DEMO}", f"--output={trial.folder / 'run'}")
-    trial.run(CLUSTER_SCRIPTS / "head.sh")
+    job = ("python", "-m", "haloforge.raft", f"--config={trial.inputs / DEMO}", f"--output={trial.run}")
+    subprocess.run([CLUSTER_SCRIPTS / "head.sh"], check=True)
     try:
-        with card.watch_card() as readings:
-            trial.run(CLUSTER_SCRIPTS / "submit.sh", *job, folder=trial.folder)  # Ray uploads the current folder
+        return trial.run_job(CLUSTER_SCRIPTS / "submit.sh", *job)
     finally:
         subprocess.run([CLUSTER_SCRIPTS / "stop.sh"], check=True)
-    return trial.describe_run(readings)
 
 
 def race_repairs(trial: Trial) -> Figures:
@@ -127,9 +135,7 @@ def race_repairs(trial: Trial) -> Figures:
 
 def run_wide_cycle(trial: Trial) -> Figures:
     flags = (f"--model={trial.inputs / WIDE_MODEL}", f"--tasks={trial.inputs / FUNCTIONS}", f"--lr={WIDE_RATE}")
-    with card.watch_card() as readings:
-        trial.run(sys.executable, "-m", "haloforge.raft", *flags, "--cycles=1", f"--output={trial.folder / 'run'}")
-    return trial.describe_run(readings)
+    return trial.run_job(sys.executable, "-m", "haloforge.raft", *flags, "--cycles=1", f"--output={trial.run}")
 
 
 def run_wide_cycle_on_small_card(trial: Trial) -> Figures:

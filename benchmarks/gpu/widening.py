@@ -47,7 +47,7 @@ def widen(source: Path, output: Path) -> None:
             shutil.copyfile(file, output / file.name)
     _widen_config(small).save_pretrained(output)
 
-    file_of = {}
+    file_of: dict[str, str] = {}
     for number, shard in enumerate(_widen_weights(weights, small)):
         name = f"model-{number:05}.safetensors"
         save_file({key: weight.bfloat16().contiguous() for key, weight in shard.items()}, output / name)

@@ -148,7 +148,15 @@ class Benchmark:
         """Return a copy whose tasks have the functions that the model is shown. Raises BadInput or MissingTool."""
         tasks = offer_tools(self.config, self.tasks)
         try_episode(self.config, next(iter(tasks.values())), answer="")
-        return replace(self, tasks=tasks)
+        calling = [task for task in tasks.values() if get_kind(task).answers_by_calls]
+        if not (calling and self.config.episodes.has_tools):
+            return replace(self, tasks=tasks)
+
+        # Only now can expected calls be held against their schemas.
+        bad = replace(make_bad_rows(self.config), reasons=dict(self.left_out))
+        refused_ids = check_ready(self.config.verifier.type, build_verifier_arguments(self.config), calling, bad=bad)
+        kept = {id_: task for id_, task in tasks.items() if id_ not in refused_ids}
+        return replace(self, tasks=kept, left_out=bad.reasons)
 
     def check(self, fresh: bool = False) -> None:
         """Raise BadInput or MissingTool if unrelated files would be overwritten, or answers cannot be verified here."""

@@ -70,7 +70,8 @@ def offer_tools(config: RaftConfig, tasks: Mapping[str, Task]) -> dict[str, Task
                 )
             for name in settings.built_in_names:
                 built_in.check(name, task)
-    return {id_: task.with_schemas(users_tools.list_schemas(task)) for id_, task in tasks.items()}
+    offered = {id_: task.with_schemas(users_tools.list_schemas(task)) for id_, task in tasks.items()}
+    return {id_: get_kind(task).fit_to_schemas(task) for id_, task in offered.items()}
 
 
 def require_tool_format(config: RaftConfig, model_dir: str, tasks: Sequence[Task]) -> None:

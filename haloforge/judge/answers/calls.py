@@ -56,7 +56,8 @@ def read_calls(text: str, tool_names: Collection[str]) -> tuple[ToolCall, ...]:
     if not written:
         prose, tag, rest = text.partition(_CALL_START)
         written = read_json_calls(rest, tool_names)
-        if (tag and not written) or looks_like_call(prose, tool_names):
+        is_unread = not written and (tag or _has_call_as_code(prose, tool_names))
+        if is_unread or looks_like_call(prose, tool_names):
             raise ValueError("it is not in the form that the instructions show")
     return tuple(ToolCall(call["name"], _read_arguments(call)) for call in written)
 
@@ -125,6 +126,25 @@ def looks_like_call(text: str, tool_names: Collection[str]) -> bool:
     is_python = re.search(rf"(?:\A[\s`]*|```\w*\n|:\n+){python_call}", text, re.S)
     is_react = re.search(rf"^Action: *{name}\s+Action Input:", prose, re.M)
     return has_call_markup(text) or bool(is_json or is_python or is_react)
+
+
+def _has_call_as_code(text: str, tool_names: Collection[str]) -> bool:
+    """Whether a line is a call of one of the tools in any usual syntax, such as `close(7)` or `close(number: 7);`.
+
+    Its first argument must be a value, because `close(number)` describes the function. This is stricter than
+    `looks_like_call`, which also sees final answers that are programs.
+    """
+    if not tool_names:
+        return False
+
+    start = r"(?:^|:)[ \t`*\[]*(?:await |print\(|\w+ *= *)?"
+    name = rf"(?:\w+\.)*(?:{'|'.join(map(re.escape, tool_names))})"
+    value = r"""(?:\w+\s*[=:]\s*)?(?:["'\d\[{-]|(?i:true|false|null|none)\b)"""
+    call = rf"{start}{name} ?\(\s*(?:(?:{value}.*)?\)[\])`*;,. \t\r]*$|{value}[^)\n]*$)"
+
+    # A program that goes on to use the functions is an answer, unless it begins with the call.
+    without_programs = _FENCE.sub(lambda fence: fence[2] if re.match(call, fence[2], re.M) else "", text)
+    return bool(re.search(call, without_programs, re.M))
 
 
 def _drop_programs(text: str) -> str:

@@ -15,6 +15,9 @@ if TYPE_CHECKING:
         store_images,
     )
     from haloforge.judge.kinds import get_family, get_form, get_kind, get_subject
+    from haloforge.judge.kinds.calls.expectation import Call
+    from haloforge.judge.kinds.calls.signatures import Signature
+    from haloforge.judge.kinds.calls.validating import explain_misfit
     from haloforge.judge.kinds.record import Layout
     from haloforge.judge.messages import (
         THOUGHT_FIELDS,

@@ -226,7 +226,7 @@ def import_task(row: Row, folder: Path, options: ImportOptions) -> tuple[Task, F
     task = read_row(imported.row)
     if not task.id:
         task = replace(task, id=generate_id(read_row(imported.identified_by) if imported.identified_by else task))
-    return task, imported.record
+    return get_kind(task).fit_to_schemas(task), imported.record
 
 
 def add_solution(task: Task) -> Task:

@@ -70,6 +70,10 @@ class Kind:
         """Return those fields as a user's file has them. For hashing, `by_digest` names files by their content."""
         return self.write(task)
 
+    def fit_to_schemas(self, task: Task) -> Task:
+        """Return the task as the functions that it is shown would have it, after an import or a job has set them."""
+        return task
+
     # -- verdicts --
 
     is_code = True

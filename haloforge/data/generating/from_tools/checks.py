@@ -4,20 +4,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from typing import Any
 
 from jsonschema import Draft202012Validator, SchemaError
 from jsonschema.validators import validator_for
-from referencing import Registry
-from referencing.exceptions import Unresolvable
 
 from haloforge.core.errors import BadInput
 from haloforge.core.records import Answer, ToolCall
 from haloforge.data.generating.from_tools.questions import Function, Wish
 from haloforge.judge.api.answers import write_calls
 from haloforge.judge.api.importers import parse_calls, parse_prompt
-from haloforge.judge.api.tasks import Row
+from haloforge.judge.api.tasks import Call, Row, Signature, explain_misfit
 from haloforge.judge.api.verdicts import Judge
 
 
@@ -25,30 +22,19 @@ class SchemaChecker:
     """Raises BadInput if a function's parameters are no JSON schema."""
 
     def __init__(self, functions: Sequence[Function]) -> None:
-        self._functions = {function["name"]: function for function in functions}
-        self._validators = {}
-        for name, function in self._functions.items():
-            validator = validator_for(function["parameters"], Draft202012Validator)
+        self._signatures = {}
+        for function in functions:
+            name = function["name"]
+            parameters = function["parameters"]
             try:
-                validator.check_schema(function["parameters"])
+                validator_for(parameters, Draft202012Validator).check_schema(parameters)
             except SchemaError as e:
                 raise BadInput(f"the parameters of {name} are no JSON schema: {e.message}") from None
-            # With a registry of its own, it fetches no address that a schema refers to.
-            self._validators[name] = validator(function["parameters"], registry=Registry())
+            self._signatures[name] = Signature({"properties": {}} | parameters)  # or the teacher could invent some
 
     def check(self, name: str, arguments: Mapping[str, Any]) -> None:
-        if name not in self._functions:
-            raise BadInput(f"a call does not fit its schema: there is no function {name}")
-
-        # JSON Schema allows further keys unless it forbids them, but a function does not.
-        parameters = self._functions[name]["parameters"]
-        unknown = arguments.keys() - parameters.get("properties", {}).keys()
-        if unknown and not parameters.get("additionalProperties"):
-            raise BadInput(f"a call does not fit its schema: {name} has no parameter {min(unknown)}")
-
-        with suppress(Unresolvable):
-            for error in self._validators[name].iter_errors(arguments):
-                raise BadInput(f"a call does not fit its schema: {name}: {error.message}")
+        if misfit := explain_misfit(Call(name, dict(arguments)), self._signatures):
+            raise BadInput(f"a call does not fit its schema: {misfit}")
 
 
 def read_written_task(written: Mapping[str, Any] | None, wish: Wish, checker: SchemaChecker) -> Row:

@@ -5,13 +5,12 @@ from __future__ import annotations
 import json
 
 from haloforge.core.errors import BadInput
-from haloforge.core.records import ToolCall
-from haloforge.judge.answers.calls import write_calls
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.fields import read_bool_field
 from haloforge.judge.importers.guesses.tool_use import parse_calls
 from haloforge.judge.importers.sources.files import parse_structure
-from haloforge.judge.kinds.calls.expectation import ANY_CALL, FIELDS, choose_example, read_expectation
+from haloforge.judge.kinds.calls.expectation import ANY_CALL, FIELDS, read_expectation
+from haloforge.judge.kinds.calls.fitting import write_example
 from haloforge.judge.tasks.values import Row, shorten
 
 EXPECTED_CALLS, *_SWITCHES = FIELDS
@@ -31,9 +30,7 @@ def import_expected_calls(row: Row, has_reference: bool, record: FieldRecord) ->
 
     calls = read_expectation(own).calls
     if calls and not has_reference:
-        own["reference"] = write_calls(
-            [ToolCall(name, json.dumps(choose_example(arguments))) for name, arguments in calls]
-        )
+        own["reference"] = write_example(calls)
     return own
 
 

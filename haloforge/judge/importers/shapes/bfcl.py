@@ -81,10 +81,8 @@ def _convert_object(values_by_key: Row, required: Collection[str] = ()) -> Row:
     converted = {}
     for name, values in values_by_key.items():
         values = (values or [[]]) if isinstance(values, list) else [values]  # two tasks write [] for [[]]
-        choice: Row = {ANY_OF: [_convert_value(value) for value in sorted(values, key=lambda value: value == "")]}
-        if "" in values and name not in required:
-            choice[OPTIONAL] = True
-        converted[name] = choice
+        choices = [_convert_value(value) for value in sorted(values, key=lambda value: value == "")]
+        converted[name] = {ANY_OF: choices, OPTIONAL: "" in values and name not in required}  # whatever the default
     return converted
 
 

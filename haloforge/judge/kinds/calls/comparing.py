@@ -7,38 +7,37 @@ from __future__ import annotations
 
 import json
 import re
+import unicodedata
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from haloforge.judge.kinds.calls.expectation import ANY_OF, OPTIONAL, Call, Expectation, is_choice
+from haloforge.judge.kinds.calls.signatures import Schema, Signature
+from haloforge.judge.kinds.calls.validating import explain_misfit
 
-Schema = Mapping[str, Any]
-
+_NO_BREAK_SPACES = re.compile("[\u00a0\u2007\u202f]")
 _IGNORED_IN_LOOSE_TEXTS = re.compile(r"[ ,./\-_*^]")
 
 
-def find_mismatch(calls: Sequence[Call], expectation: Expectation, parameters: Mapping[str, Schema]) -> str:
-    """Return what is wrong with the calls, or "" if they are right.
-
-    Args:
-        parameters: the schema of each function's arguments, by its name.
-    """
+def find_mismatch(calls: Sequence[Call], expectation: Expectation, signatures: Mapping[str, Signature]) -> str:
+    """Return what is wrong with the calls, or "" if they are right."""
     expected = expectation.calls
     if expected is None:
-        return "" if calls else "no function is called; expected a call"
+        misfits = (explain_misfit(call, signatures) for call in calls if signatures)
+        return next(filter(None, misfits), "") if calls else "no function is called; expected a call"
     if sorted(call.name for call in calls) != sorted(call.name for call in expected):
         return f"the answer calls {_list_names(calls)}; expected {_list_names(expected)}"
 
     def compare(call: Call, wanted: Call) -> str:
         if call.name != wanted.name:
             return f"{call.name} is called in place of {wanted.name}"
-        schema = parameters.get(call.name, {})
-        missing = [name for name in list_required(schema) if name not in call.arguments]
+        signature = signatures.get(call.name, Signature({}))
+        missing = [name for name in signature.list_required() if name not in call.arguments]
         if missing:
             return f"{call.name}.{missing[0]} is required, but missing"
-        comparer = _Comparer(schema, expectation.has_loose_texts)
-        return comparer.compare(call.arguments, wanted.arguments, schema, call.name)
+        comparer = _Comparer(signature, expectation.has_loose_texts)
+        return comparer.compare(call.arguments, wanted.arguments, signature.root, call.name)
 
     mismatches = [[compare(call, wanted) for call in calls] for wanted in expected]
     partners = _pair_up(mismatches)
@@ -51,9 +50,9 @@ def find_mismatch(calls: Sequence[Call], expectation: Expectation, parameters: M
     return "the calls are right, but not in the expected order" if expectation.is_ordered and is_out_of_order else ""
 
 
-def list_required(schema: Schema) -> list[str]:
-    required = schema.get("required")
-    return required if isinstance(required, list) else []
+def make_text_plain(text: str) -> str:
+    """Remove the differences that nobody can see: no-break spaces, and accents as characters of their own."""
+    return unicodedata.normalize("NFC", _NO_BREAK_SPACES.sub(" ", text))
 
 
 def _quote(value: Any) -> str:
@@ -88,8 +87,7 @@ def _pair_up(mismatches: Sequence[Sequence[str]]) -> dict[int, int]:
 
 @dataclass(frozen=True)
 class _Comparer:
-    root: Schema
-    """The schema in which references are looked up."""
+    signature: Signature
     has_loose_texts: bool
 
     def compare(self, value: Any, expected: Any, schema: Schema, path: str) -> str:
@@ -99,21 +97,25 @@ class _Comparer:
             return next(iter(differences), f"{path} is not expected") if all(differences) else ""
 
         if isinstance(value, dict) and isinstance(expected, dict):
-            return self._compare_objects(value, expected, self._find_part(schema, "properties"), path)
+            return self._compare_objects(value, expected, schema, path)
         if isinstance(value, list) and isinstance(expected, list) and len(value) == len(expected):
-            items = self._find_part(schema, "items")
-            pairs = zip(value, expected, strict=True)
-            return next(filter(None, (self.compare(*pair, items, f"{path}[]") for pair in pairs)), "")
+            return self._compare_lists(value, expected, schema, path)
 
         is_same_type = isinstance(value, bool) == isinstance(expected, bool)  # in Python, True == 1
         if is_same_type and self._normalise(value) == self._normalise(expected):
             return ""
         return f"{path} is {_quote(value)}; expected {_quote(expected)}"
 
-    def _compare_objects(self, value: Schema, expected: Schema, properties: Schema, path: str) -> str:
+    def _compare_lists(self, value: list[Any], expected: list[Any], schema: Schema, path: str) -> str:
+        for position, (item, wanted) in enumerate(zip(value, expected, strict=True)):
+            if difference := self.compare(item, wanted, self.signature.find_item(schema, position), f"{path}[]"):
+                return difference
+        return ""
+
+    def _compare_objects(self, value: Schema, expected: Schema, object_schema: Schema, path: str) -> str:
         for name in {**expected, **value}:
-            schema = properties[name] if isinstance(properties.get(name), dict) else {}
-            default = schema.get("default")
+            schema = self.signature.find_member(object_schema, name)
+            default = self.signature.find_default(schema)
             wanted = expected.get(name, default)
             inner_path = f"{path}.{name[:80]}"
 
@@ -122,24 +124,15 @@ class _Comparer:
                 if difference and name not in expected:
                     difference = f"{inner_path} is not expected"
             else:
-                # A choice lists all that is right, so the default has no say in it.
-                is_right = wanted.get(OPTIONAL) if is_choice(wanted) else not self.compare(default, wanted, schema, "")
+                is_default_right = not self.compare(default, wanted, schema, "")
+                is_right = wanted.get(OPTIONAL, is_default_right) if is_choice(wanted) else is_default_right
                 difference = "" if is_right else f"{inner_path} is missing"
             if difference:
                 return difference
         return ""
 
     def _normalise(self, value: Any) -> Any:
-        if not (self.has_loose_texts and isinstance(value, str)):
+        if not isinstance(value, str):
             return value
-        return _IGNORED_IN_LOOSE_TEXTS.sub("", value).lower().replace("'", '"')
-
-    def _find_part(self, schema: Schema, key: str) -> Schema:
-        """Return a schema's `properties` or `items`, also where pydantic puts them: behind `anyOf` and `$ref`."""
-        options = schema.get("anyOf")
-        for option in (schema, *(options if isinstance(options, list) else ())):
-            if isinstance(option, dict) and isinstance(option.get("$ref"), str):
-                option = self.root.get("$defs", {}).get(option["$ref"].rpartition("/")[2])
-            if isinstance(option, dict) and isinstance(option.get(key), dict):
-                return dict(option[key])
-        return {}
+        text = make_text_plain(value)
+        return _IGNORED_IN_LOOSE_TEXTS.sub("", text).lower().replace("'", '"') if self.has_loose_texts else text

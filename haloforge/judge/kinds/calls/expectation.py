@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -14,7 +14,10 @@ ANY_CALL = "any"
 """As `expected_calls`: whatever the model calls is right."""
 ANY_OF = "$any_of"
 OPTIONAL = "$optional"
-"""The keys of an object that stands for several right values, and says whether leaving it out is right too."""
+"""The keys of an object that stands for several right values, and says whether leaving it out is right too.
+
+Without the second, that is right if the argument's default is among the values.
+"""
 MAX_CALLS = 100
 
 
@@ -60,6 +63,21 @@ def choose_example(expected: Any) -> Any:
         return expected
     needed = {name: value for name, value in expected.items() if not (is_choice(value) and value.get(OPTIONAL))}
     return {name: choose_example(value) for name, value in needed.items()}
+
+
+def list_variants(expected: Any) -> Iterator[Any]:
+    """Yield the example with each choice's values in turn, so that every value occurs once."""
+    if is_choice(expected):
+        for choice in expected[ANY_OF]:
+            yield choose_example(choice)
+            yield from list_variants(choice)
+    elif isinstance(expected, dict | list):
+        example = choose_example(expected)
+        for key, member in expected.items() if isinstance(expected, dict) else enumerate(expected):
+            for variant in list_variants(member):
+                changed = example.copy()
+                changed[key] = variant
+                yield changed
 
 
 def _check_choices(expected: Any) -> None:

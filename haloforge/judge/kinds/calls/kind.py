@@ -32,6 +32,12 @@ class CallsKind(Kind):
         """The schemas count in a digest, because their defaults decide verdicts."""
         return self.write(task) | ({"schemas": list(task.tool_use.schemas)} if by_digest else {})
 
+    def fit_to_schemas(self, task: Task) -> Task:
+        """A public set's values stay as its reader has them, so that scores can be compared with the published ones."""
+        from haloforge.judge.kinds.calls.fitting import fit_task
+
+        return task if task.origin.set_name else fit_task(task)
+
     def find_verifier(self) -> type[Verifier]:
         from haloforge.judge.kinds.calls.verifier import CallsVerifier
 

@@ -23,7 +23,7 @@ from haloforge import config as schema
 from haloforge.config import ConfigLayer, RaftConfig, ResolvedConfig, SftConfig
 from haloforge.core.errors import BadInput, HaloforgeError
 from haloforge.core.files import format_json_line, stop_on_write_error, write_text
-from haloforge.judge.api.importers import drop_table_nulls, is_row_file, is_sql_row, name_source
+from haloforge.judge.api.importers import drop_padding, drop_table_nulls, is_row_file, is_sql_row, name_source
 from haloforge.judge.api.sql import refuse_address
 from haloforge.judge.api.tasks import convert_types
 from haloforge.judge.api.verifiers import (
@@ -190,6 +190,8 @@ def _list_rows(tasks: Any, keeps_nulls: bool = False) -> list[dict[str, Any]]:
         for name, feature in (tasks.features or {}).items():
             if type(feature).__name__ == "Image":
                 tasks = tasks.cast_column(name, type(feature)(decode=False))
+        features = tasks.features.to_dict() if tasks.features else {}
+        tasks = (drop_padding(row, features) for row in tasks)
     if not isinstance(tasks, Iterable):
         raise BadInput(f"tasks is {tasks!r}; expected a file, a list of rows, or a datasets.Dataset")
 

@@ -12,7 +12,7 @@ from haloforge.config.blocks import list_sources
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.jobs.preparation.commits import SOURCE_KEYS
-from haloforge.judge.api.importers import list_source_files
+from haloforge.judge.api.importers import list_read_files
 
 MAX_TEXT_BYTES = 2**20
 """The size limit of code, of tests, and of a prompt."""
@@ -87,7 +87,7 @@ def _require_input_inside(name: str, names_rows: bool) -> None:
     """
     in_working_directory = resolve_inside(name.removeprefix(paths.BUILTIN_PREFIX))
     for source in (in_working_directory, paths.home() / name):
-        files = [file for file in list_source_files(source) if file.exists()]
+        files = [file for file in list_read_files(source) if file.exists()]
         if source.exists() or files:
             resolve_inside(source)
             if names_rows:

@@ -73,6 +73,35 @@ def test_expected_calls_are_judged_by_the_schemas_defaults_and_nothing_runs(serv
     assert not Path("calls.log").exists()
 
 
+def test_expected_calls_are_held_against_the_schemas_of_the_job(service):
+    properties = {"number": {"type": "integer"}, "reason": {"enum": ["done", "duplicate"]}}
+    Path("schemas.json").write_text(json.dumps([{"name": "close_ticket", "parameters": {"properties": properties}}]))
+    service.answer = lambda _: make_call("close_ticket", number=7)
+    rows = [
+        {"id": id_, "prompt": f"Close 7 ({id_}).", "expected_calls": [CLOSE | {"arguments": arguments}]}
+        for id_, arguments in {"text": {"number": "7"}, "unfit": {"number": 7, "reason": "spam"}}.items()
+    ]
+
+    assert "'spam' is not one of" in measure(service, rows, "--tools=schemas.json", exit_code=2)
+    assert not service.asked
+    result = measure(service, rows, "--tools=schemas.json", "--skip-bad")
+    assert {id_: problem["greedy"] for id_, problem in result["problems"].items()} == {"text": True}
+
+
+def test_a_corrected_answer_of_bfcl_is_scored_again(service):
+    function = {"name": "close_ticket", "parameters": {"type": "dict", "properties": {"number": {"type": "integer"}}}}
+    row = {"id": "simple_python_0", "question": [[{"role": "user", "content": "Close 7."}]], "function": [function]}
+    service.answer = lambda _: make_call("close_ticket", number=7)
+    Path("possible_answer").mkdir()
+
+    scores = []
+    for number in (8, 7):
+        answer = {"id": row["id"], "ground_truth": [{"close_ticket": {"number": [number]}}]}
+        Path("possible_answer/tasks.jsonl").write_text(json.dumps(answer))
+        scores.append(measure(service, [row])["greedy"])
+    assert scores == [0, 1]
+
+
 def test_a_served_result_knows_the_schemas_of_its_tasks_as_a_local_one_does(service):
     """Results are paired by these digests, so rows that bring their own schemas must give the same ones."""
     function = {"name": "close_ticket", "description": "Close.", "parameters": {"properties": {"number": {}}}}

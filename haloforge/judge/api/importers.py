@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from haloforge.judge.importers.sources.files import is_data_file, is_row_file, read_rows
     from haloforge.judge.importers.sources.hub_copies import pin_commit, unpin_if_outdated
     from haloforge.judge.importers.sources.hub_names import COMMIT_OPTION, is_hub_name
+    from haloforge.judge.importers.sources.padding import drop_padding
     from haloforge.judge.importers.sources.sources import (
         fetch_if_on_hub,
         find_base_folder,
@@ -46,6 +47,7 @@ if TYPE_CHECKING:
         find_validation_split,
         has_only_data,
         list_distinct_files,
+        list_read_files,
         list_source_files,
         locate_outputs,
         name_source,

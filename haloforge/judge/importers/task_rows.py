@@ -24,6 +24,8 @@ from haloforge.judge.importers.guesses.expected_calls import EXPECTED_CALLS, imp
 from haloforge.judge.importers.guesses.line_repairs import REPAIR_FIELDS, import_repair
 from haloforge.judge.importers.guesses.plain import drop_table_nulls, make_plain_row
 from haloforge.judge.importers.guesses.projects import hide_project_keys, import_place
+from haloforge.judge.importers.guesses.tagged_calls import read_tagged_row
+from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS
 from haloforge.judge.importers.guesses.unread_tests import UnreadTests, find_own_name, refuse_blank_answer
 from haloforge.judge.importers.shapes.image_questions import name_images
 from haloforge.judge.kinds import list_kind_names, list_kinds
@@ -150,6 +152,12 @@ def _import_task(written: Row, folder: Path, options: ImportOptions) -> Imported
     record = FieldRecord()
     plain = make_plain_row(written)
     row = map_columns(plain, options.columns, record)
+
+    # Elsewhere the tags are an ordinary part of the prompt, and the model's reply is judged as a text.
+    has_functions = EXPECTED_CALLS in row or any(name in row for name in SCHEMA_FIELDS)
+    if has_functions and not fields.read_bool_field(row, shapes.OWN_KEY):
+        row = read_tagged_row(row)
+
     mapped = {name: row[name] for name, column in options.columns.items() if column in plain}
     if mapped.keys() & {"answer", "answers"}:
         row = row | {"tests_kind": "answers"}

@@ -22,7 +22,7 @@ from haloforge.core.errors import BadInput
 from haloforge.core.files import RowFile, format_json_line, replace_file, stop_on_write_error
 from haloforge.core.fingerprints import digest_file
 from haloforge.core.secrecy import MIN_KEY_LENGTH, find_known_forms, map_values, names_secret
-from haloforge.judge.api.importers import COMMIT_OPTION, find_base_folder, find_source, is_hub_name, list_source_files
+from haloforge.judge.api.importers import COMMIT_OPTION, find_base_folder, find_source, is_hub_name, list_read_files
 from haloforge.judge.api.provenance import digest_values
 
 log = logging.getLogger("haloforge")
@@ -60,7 +60,7 @@ def digest_source(name: str) -> Source:
 
     folder = find_base_folder(path)
     root = path if path.is_dir() else folder
-    files = {"" if file == path else os.path.relpath(file, root): file for file in list_source_files(path)}
+    files = {"" if file == path else os.path.relpath(file, root): file for file in list_read_files(path)}
     digests = {relative_name: _digest_if_readable(file) for relative_name, file in files.items()}
     return Source(name, digest_values(digests), str(folder))
 

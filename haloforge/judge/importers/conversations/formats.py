@@ -12,6 +12,7 @@ from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.fields import read_first_field, read_text_field
 from haloforge.judge.importers.guesses.messages import (
     CONVERSATION_FIELDS,
+    SYSTEM_FIELDS,
     is_conversation,
     parse_turns,
     read_weight,
@@ -40,7 +41,6 @@ _USUAL_PAIRS = (
     ("question", "solution"), ("problem", "solution"), ("problem", "deepseek_solution"),
 )  # fmt: skip
 """Question and answer fields that always form a pair, whatever other fields the row has."""
-SYSTEM_FIELDS = ("system", "system_prompt", "system_message", "system_instruction")
 
 
 class Message(NamedTuple):

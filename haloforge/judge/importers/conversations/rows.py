@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator
@@ -11,11 +12,10 @@ from typing import Literal
 
 from haloforge.core.errors import BadInput
 from haloforge.core.gaps import GAP_KIND
-from haloforge.core.records import Form, Task, ToolUse
+from haloforge.core.records import Form, Task, ToolCall, ToolUse
 from haloforge.judge.answers.calls import read_turn
 from haloforge.judge.importers.conversations.formats import (
     QUESTION_FIELDS_BY_ANSWER,
-    SYSTEM_FIELDS,
     Message,
     find_pair,
     parse_conversation,
@@ -23,17 +23,28 @@ from haloforge.judge.importers.conversations.formats import (
 from haloforge.judge.importers.conversations.quality import list_quality_labels
 from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.expected_calls import EXPECTED_CALLS
-from haloforge.judge.importers.guesses.fields import read_first_field
-from haloforge.judge.importers.guesses.messages import CONVERSATION_FIELDS, is_conversation, split_tool_turns
+from haloforge.judge.importers.guesses.fields import read_bool_field, read_first_field
+from haloforge.judge.importers.guesses.messages import (
+    CONVERSATION_FIELDS,
+    SYSTEM_FIELDS,
+    is_conversation,
+    split_tool_turns,
+)
 from haloforge.judge.importers.guesses.questions import add_context, read_context
 from haloforge.judge.importers.guesses.sql import is_sql_row
+from haloforge.judge.importers.guesses.tagged_calls import UnreadableCalls, read_tagged_row
 from haloforge.judge.importers.guesses.tool_use import SCHEMA_FIELDS, parse_schemas
-from haloforge.judge.importers.shapes import find_set_format
+from haloforge.judge.importers.shapes import OWN_KEY, find_set_format
 from haloforge.judge.importers.shapes.bfcl import is_bfcl_row
+from haloforge.judge.importers.shapes.xlam import is_xlam_row
 from haloforge.judge.importers.sources.files import parse_structure
 from haloforge.judge.importers.task_files import add_solution, import_task
 from haloforge.judge.importers.task_rows import ImportOptions
 from haloforge.judge.kinds import get_form, get_kind
+from haloforge.judge.kinds.calls.expectation import Call, read_expectation
+from haloforge.judge.kinds.calls.fitting import fit_call
+from haloforge.judge.kinds.calls.signatures import read_signatures
+from haloforge.judge.kinds.calls.validating import explain_unfit_expectation
 from haloforge.judge.messages import THOUGHT_FIELDS, add_thought, format_messages
 from haloforge.judge.tasks.hints import name_function
 from haloforge.judge.tasks.sft_rows import SftRow
@@ -54,14 +65,14 @@ _CONTENT_FIELDS = (
 """Fields that hold parts of a conversation, so the user is warned of any that is not trained on."""
 
 
-_ANSWERING_FIELDS = {*CONVERSATION_FIELDS, *QUESTION_FIELDS_BY_ANSWER, EXPECTED_CALLS, "text"}
+_ANSWERING_FIELDS = {*CONVERSATION_FIELDS, *QUESTION_FIELDS_BY_ANSWER, "text"}
 _SHOWN_OF_A_TASK = ("prompt", "system", "tools", "language", "database", "show_tables", "show_values", "place")
 """The fields of a task that shape its question."""
 
 
 def may_have_answer(row: Row) -> bool:
     """False if `parse_sft_row` would find no answer. Wording its error takes longer than reading a task."""
-    return is_task(row) or is_bfcl_row(row) or any(name.lower() in _ANSWERING_FIELDS for name in row)
+    return is_task(row) or _expects_calls(row) or any(name.lower() in _ANSWERING_FIELDS for name in row)
 
 
 def parse_sft_row(
@@ -105,8 +116,14 @@ def parse_sft_row(
         task = _import_task(row, Path(), hidden, record)
         yield SftRow(task.text, get_kind(task).write_reference(task) or "", task.before, get_form(task), task.tool_use)
         return
-    if EXPECTED_CALLS in row or is_bfcl_row(row):
+    if _expects_calls(row):
         yield from _list_expected_calls(_import_task(row, Path(), hidden, record), left_out, record)
+        return
+
+    try:
+        row = row if read_bool_field(row, OWN_KEY) else read_tagged_row(row, QUESTION_FIELDS_BY_ANSWER)
+    except UnreadableCalls:
+        left_out["a conversation with a damaged <tool_call>, or a <tool_response> without one"] += 1
         return
     schemas = parse_schemas(row)
     if is_task(row):
@@ -118,12 +135,15 @@ def parse_sft_row(
         messages = _add_context(context, messages, to_first=used_fields[0] in CONVERSATION_FIELDS)
         record.note("prompt", "context")
     messages = _add_thought_field(row, messages)
+    if schemas:
+        messages = _fit_calls(messages, schemas)
     schema_fields = SCHEMA_FIELDS if schemas and used_fields != ["text"] else ()
     record.note("tools", *schema_fields)
 
     for name in _CONTENT_FIELDS:
         has_content = parse_structure(row.get(name)) if name in SCHEMA_FIELDS else row.get(name)
-        if not has_content or name in (*used_fields, *schema_fields) or (name == "context" and context):
+        is_used = name in (*used_fields, *schema_fields) or (name == "context" and context)
+        if is_used or not has_content or has_content == "null":
             continue
         if not _repeats(row[name], messages):
             left_out[f'"{name}"'] += 1
@@ -141,13 +161,35 @@ def parse_sft_row(
             yield _add_prefill(answer.with_schemas(schemas) if schemas else answer, row, record)
 
 
+def _expects_calls(row: Row) -> bool:
+    return EXPECTED_CALLS in row or is_bfcl_row(row) or (is_xlam_row(row) and not read_bool_field(row, OWN_KEY))
+
+
 def _list_expected_calls(task: Task, left_out: Counter[str], record: FieldRecord) -> Iterator[SftRow]:
+    expectation = read_expectation(json.loads(task.tests))
+    fault = explain_unfit_expectation(expectation, read_signatures(task.tool_use.schemas))
+    if fault and not task.origin.set_name:
+        raise BadInput(fault)
+    if fault:
+        left_out["a task whose expected call does not fit its schema"] += 1
+        return
     if not task.reference:
         left_out['a task that expects no call, and has no "reference" to reply with'] += 1
         return
     record.note("completion", EXPECTED_CALLS)
     answer = read_turn(task.reference)
     yield SftRow(task.text, answer.text, task.before, tool_use=task.tool_use, calls=answer.calls)
+
+
+def _fit_calls(messages: tuple[Message, ...], schemas: tuple[str, ...]) -> tuple[Message, ...]:
+    """Give the arguments of all calls their declared types, as those of expected calls get them."""
+    signatures = read_signatures(schemas)
+
+    def fit(call: ToolCall) -> ToolCall:
+        fitted = fit_call(Call(call.name, json.loads(call.arguments)), signatures)
+        return replace(call, arguments=json.dumps(fitted.arguments, ensure_ascii=False))
+
+    return tuple(message._replace(calls=tuple(map(fit, message.calls))) for message in messages)
 
 
 def _add_context(context: str, messages: tuple[Message, ...], to_first: bool) -> tuple[Message, ...]:

@@ -14,17 +14,18 @@ from haloforge.judge.importers.guesses.tool_use import parse_calls
 from haloforge.judge.messages import THOUGHT_FIELDS, add_thought
 from haloforge.judge.tasks.values import shorten
 
-_CALLERS = ("function_call", "tool_call")
+CALLERS = ("function_call", "tool_call")
 """In ShareGPT's form, these speakers are the assistant, and their text is its calls as JSON."""
 _ROLES = {
     **dict.fromkeys(("system", "developer"), "system"),
     **dict.fromkeys(("user", "human", "prompter"), "user"),
-    **dict.fromkeys(("assistant", "gpt", "chatgpt", "model", "bot", "ai", *_CALLERS), "assistant"),
+    **dict.fromkeys(("assistant", "gpt", "chatgpt", "model", "bot", "ai", *CALLERS), "assistant"),
     **dict.fromkeys(("tool", "function", "observation", "tool_response", "ipython"), "tool"),
 }
 """Maps each common name of a speaker to its role in chat templates."""
 
 CONVERSATION_FIELDS = ("messages", "conversations", "conversation")
+SYSTEM_FIELDS = ("system", "system_prompt", "system_message", "system_instruction")
 _WEIGHT_FIELDS = ("weight", "train", "training", "loss", "loss_mask", "step_loss_mask")
 _ASSISTANT_TURN_START = re.compile(
     r"<\|im_start\|>assistant|assistant<\|end_header_id\|>|<start_of_turn>model|<[|｜]assistant[|｜]>|\[/INST\]"
@@ -41,6 +42,11 @@ def is_conversation(value: Any) -> bool:
 
 def _is_message(value: Any) -> bool:
     return isinstance(value, Mapping) and ("role" in value or "from" in value)
+
+
+def find_role(message: Mapping[str, Any]) -> str | None:
+    """Return the role that chat templates have for the message's speaker."""
+    return _ROLES.get(str(message.get("role", message.get("from"))).lower())
 
 
 def parse_turns(value: Any, name: str) -> tuple[Turn, ...]:
@@ -103,7 +109,7 @@ def read_weight(message: Mapping[str, Any]) -> float:
 def ends_with_answer(value: Any) -> bool:
     """Return whether the last turn is the assistant's, in a list of messages or in a rendered chat template."""
     if is_conversation(value):
-        return _ROLES.get(str(value[-1].get("role", value[-1].get("from"))).lower()) == "assistant"
+        return find_role(value[-1]) == "assistant"
 
     *before, last = _ASSISTANT_TURN_START.split(value) if isinstance(value, str) else [""]
     if not before or not _USER_TURN_START.search(before[-1]) or _USER_TURN_START.search(last):
@@ -115,14 +121,14 @@ def ends_with_answer(value: Any) -> bool:
 
 def _parse_turn(message: Mapping[str, Any], where: str) -> Turn:
     speaker = message.get("role", message.get("from"))
-    role = _ROLES.get(str(speaker).lower())
+    role = find_role(message)
     if role is None:
         raise BadInput(f"{where}: role is {shorten(speaker)}; expected system, user, assistant or tool")
 
     content = message.get("content", message.get("value", message.get("text")))
     thought = next((message[name] for name in THOUGHT_FIELDS if message.get(name)), None)
     written_calls = message.get("tool_calls") or message.get("function_call")
-    if str(speaker).lower() in _CALLERS:
+    if str(speaker).lower() in CALLERS:
         return _parse_caller(content, where)
     if written_calls and role != "assistant":
         raise BadInput(f"{where} calls a tool, but its role is {shorten(speaker)}; expected assistant")

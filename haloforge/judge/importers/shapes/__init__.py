@@ -22,7 +22,7 @@ from haloforge.judge.importers.field_use import FieldRecord
 from haloforge.judge.importers.guesses.checks import says_no_tests
 from haloforge.judge.importers.guesses.fields import read_bool_field, read_first_field
 from haloforge.judge.importers.guesses.messages import is_conversation
-from haloforge.judge.importers.shapes import bfcl, cases, functions, image_questions, image_sets
+from haloforge.judge.importers.shapes import bfcl, cases, functions, image_questions, image_sets, xlam
 from haloforge.judge.importers.shapes.common import drop_fields, has_fields, parse_limits, read_text_field
 from haloforge.judge.importers.shapes.packed import unpack_json
 from haloforge.judge.importers.sources.files import parse_structure
@@ -321,6 +321,7 @@ ROW_FORMATS = (
         for name, profile in PROFILES.items()
     ),
     RowFormat("BFCL", bfcl.is_bfcl_row, bfcl.translate_bfcl_row),
+    RowFormat("xLAM", xlam.is_xlam_row, xlam.translate_xlam_row),
     RowFormat("TextVQA", has_fields("image_classes", "question", "answers"), image_sets.read_with(image_sets.text_vqa)),
     RowFormat("DocVQA", has_fields("questionId", "docId", "answers"), image_sets.read_with(image_sets.doc_vqa)),
     RowFormat("ChartQA", has_fields("human_or_machine", "query"), image_sets.read_with(image_sets.chart_qa)),

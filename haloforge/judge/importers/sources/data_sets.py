@@ -21,6 +21,7 @@ from haloforge.judge.importers.sources import hub_layouts
 from haloforge.judge.importers.sources.features import name_labels
 from haloforge.judge.importers.sources.files import check_rows, is_data_file, make_refusal, read_text_rows
 from haloforge.judge.importers.sources.hub_names import SCHEME, HubName
+from haloforge.judge.importers.sources.padding import drop_padding
 from haloforge.judge.tasks.values import Row, convert_types
 
 _log = logging.getLogger(__name__)
@@ -263,7 +264,7 @@ def _iterate(rows: Any) -> Iterator[Row]:
     features = rows.info.features.to_dict() if rows.info.features else {}
     with closing(iter(rows)) as iterator:
         for row in iterator:
-            yield _embed_remote_files(name_labels(convert_types(row), features))
+            yield _embed_remote_files(name_labels(drop_padding(convert_types(row), features), features))
 
 
 def _keep_media_encoded(feature: Any) -> None:

@@ -23,6 +23,7 @@ from haloforge.judge.answers.lexing import parse_literal
 from haloforge.judge.importers.guesses.field_names import names_an_answer
 from haloforge.judge.importers.sources import sheets
 from haloforge.judge.importers.sources.features import name_labels, parse_json_columns, read_features
+from haloforge.judge.importers.sources.padding import drop_padding
 from haloforge.judge.tasks.values import Row, convert_types, shorten
 
 PlacedRow = tuple[str, Row]
@@ -335,6 +336,7 @@ def _read_parquet(path: Path, what: str) -> Iterator[tuple[str, Any]]:
             for batch in file.iter_batches(batch_size=16):
                 for row in batch.to_pylist(maps_as_pydicts="lossy"):
                     row_number += 1
-                    yield f"row {row_number}", name_labels(parse_json_columns(convert_types(row), features), features)
+                    plain = parse_json_columns(drop_padding(convert_types(row), features), features)
+                    yield f"row {row_number}", name_labels(plain, features)
     except (pyarrow.ArrowException, OSError, ValueError) as e:
         raise BadInput(f"cannot read the parquet file {path}: {str(e).splitlines()[0]}; fetch it again") from e

@@ -187,6 +187,12 @@ def list_source_files(source: Path) -> list[Path]:
     return list_files(source) if source.is_dir() else _match_pattern(source) or [source]
 
 
+def list_read_files(source: Path) -> list[Path]:
+    """List all files that a source's rows are made of: its own, and those that are joined to them."""
+    files = list_source_files(source)
+    return list(dict.fromkeys([*files, *filter(None, map(bfcl.find_answers_file, files))]))
+
+
 def _is_shard(file: Path) -> bool:
     return (is_data_file(file.name) or file.suffix == _ARROW) and not data_sets.is_bookkeeping(file)
 

@@ -21,6 +21,11 @@ PROPERTIES = {
     "id": {"type": "integer"},
     "reason": {"type": "string", "default": "done"},
     "owner": {"type": "string"},
+    "team": {"type": ["string", "null"], "default": "help"},
+    "amount": {"type": "number", "multipleOf": 0.01},
+    "due": {"type": "string", "format": "date"},
+    "state": {"enum": ["new", "old"]},
+    "tags": {"type": "array", "items": {"type": "integer"}},
     "options": {"anyOf": [{"$ref": "#/$defs/Options"}, {"type": "null"}]},
 }
 PARAMETERS = {"type": "object", "properties": PROPERTIES, "required": ["id"], "$defs": {"Options": OPTIONS}}
@@ -52,7 +57,11 @@ def write(*calls):
         (call(id=1), call(id=1, reason="done", owner=None), "right"),
         (call(id=1, reason="done"), call(id=1), "right"),
         (call(id=1, options={}), call(id=1, options={"notify": True}), "right"),
-        (call(id=1, reason=None), call(id=1), "close.reason is missing"),
+        (call(id=1, team=None), call(id=1), "close.team is missing"),
+        (call(id=1, reason=None, foreign=None), call(id=1), "right"),
+        (call(id=1, reason={"$any_of": ["fixed", "done"]}), call(id=1), "right"),
+        (call(id=1, reason={"$any_of": ["fixed", "stale"]}), call(id=1), "close.reason is missing"),
+        (call(id=1, reason={"$any_of": ["done"], "$optional": False}), call(id=1), "close.reason is missing"),
         (call(id=1), call(id=True), "close.id is true; expected 1"),
         (call(id=1), call(id="1"), 'close.id is "1"; expected 1'),
         (call(id=1, owner="Al"), call(id=1, owner="al"), 'close.owner is "al"; expected "Al"'),
@@ -83,6 +92,15 @@ def test_the_order_counts_only_where_the_row_demands_it(judge):
         (f"I would send {json.dumps(call(id=1))} for that.", False, False),
         ('<tool_call>{"name": "close", "arguments": {"id": </tool_call>', False, False),
         ("close(id=1)", False, False),
+        ("close(7)", False, False),
+        ("Sure.\n`close(id: 7);`\nDone.", False, False),
+        ("Action: [close(7, 'done'), open(8)]", False, False),
+        ('```tool_code\nprint(api.close({"id": 7}))\n```', False, False),
+        ("close(\n  7,\n  'done'\n)", False, False),
+        ("I have these:\nclose(id, reason)\nopen(id: int)", False, True),
+        ("close(7) would need a reason. Which is it?", False, True),
+        ("Shall I run close(7)?", False, True),
+        ("Run this yourself:\n```python\nimport desk\n\ndesk.close(7)\n```", False, True),
         ("<think>No.</think>", False, False),
         ("Which ticket shall I close?", False, True),
     ],
@@ -90,6 +108,82 @@ def test_the_order_counts_only_where_the_row_demands_it(judge):
 def test_an_unreadable_call_is_neither_a_call_nor_none(judge, text, is_call, is_no_call):
     verdicts = [judge.verify(Answer(text, task)).success for task in (make_task(call(id=1)), make_task())]
     assert verdicts == [is_call, is_no_call]
+
+
+@pytest.mark.parametrize(
+    ("given", "details"),
+    [
+        ([call("open", id=3)], "right"),
+        ([call("delete")], "the task offers no delete"),
+        ([call(id=1), call("delete")], "the task offers no delete"),
+        ([call()], "close requires id"),
+        ([call(id=1, colour="red")], "close has no parameter colour"),
+        ([call(id="seven")], "close.id: 'seven' is not of type 'integer'"),
+    ],
+)
+def test_any_call_must_be_one_that_a_function_could_take(judge, given, details):
+    verdict = judge.verify(Answer(write(*given), make_task(expected_calls="any")))
+    assert verdict.success == (details == "right")
+    assert details in verdict.details
+
+
+@pytest.mark.parametrize(
+    ("written", "meant"),
+    [
+        ({"amount": "19.90"}, {"amount": 19.9}),
+        ({"id": " 7"}, {"id": 7}),
+        ({"id": 7.0}, {"id": 7}),
+        ({"id": {"$any_of": ["7", "8"]}}, {"id": 7}),
+        ({"owner": 12345}, {"owner": "12345"}),
+        ({"owner": "19.90"}, {"owner": "19.90"}),
+        ({"owner": "Ada\u00a0King"}, {"owner": "Ada King"}),
+        ({"owner": "Zoe\u0308"}, {"owner": "Zo\u00eb"}),
+        ({"tags": '[1, "2"]'}, {"tags": [1, 2]}),
+        ({"options": {"notify": "no", "foreign": None}}, {"options": {"notify": False}}),
+    ],
+)
+def test_expected_values_get_their_declared_types_also_in_the_reference(judge, written, meant):
+    task = make_task(call(**{"id": 1} | written))
+    right = write(call(**{"id": 1} | meant))
+    judge.check([task])
+    assert task.reference == right
+    assert judge.verify(Answer(right, task)).success
+
+
+def test_a_no_break_space_of_the_question_may_be_copied_or_not(judge):
+    task = make_task(call(id=1, owner="Ada\u00a0King"), prompt="Give it to Ada\u00a0King.")
+    assert "Ada\u00a0King" in task.reference
+    answers = [write(call(id=1, owner=owner)) for owner in ("Ada\u00a0King", "Ada King", "AdaKing")]
+    assert [judge.verify(Answer(answer, task)).success for answer in answers] == [True, True, False]
+
+
+def test_a_schema_in_yaml_with_slips_still_decides_what_it_can(judge, tmp_path):
+    text = """
+    - prompt: Refund it.
+      tools:
+        - name: refund
+          parameters:
+            type: dict
+            properties:
+              amount: {type: float, minimum: 0.10, required: true}
+              fee: {type: number, default: 0.50, enum: [0.50, 1.50]}
+              note: {type: string, nullable: true, default: none, pattern: '\\p{L}+'}
+      expected_calls: [{name: refund, arguments: {amount: AMOUNT, fee: 0.50, note: null}}]
+    """
+    file = tmp_path / "tasks.yaml"
+    file.write_text(text.replace("AMOUNT", "19.90"))
+    (task,) = read_prompts(file)
+    judge.check([task])
+    assert judge.verify(Answer(write(call("refund", amount=19.9, note=None)), task)).success
+
+    file.write_text(text.replace("AMOUNT", "0.05"))
+    with pytest.raises(BadInput, match=r"0\.05 is less than the minimum of 0\.1"):
+        judge.check(read_prompts(file))
+
+
+def test_sft_refuses_an_expected_call_that_its_function_could_not_take():
+    with pytest.raises(BadInput, match="'closed' is not one of"):
+        list(parse_sft_row({"prompt": "Close it.", "tools": TOOLS, "expected_calls": [call(id=1, state="closed")]}))
 
 
 def test_a_message_in_openais_form_is_verified(judge):
@@ -121,6 +215,13 @@ def test_the_calls_are_the_reference_for_a_run_and_for_sft():
         ({"expected_calls": [call("delete", id=1)]}, "its functions are close, open"),
         ({"expected_calls": [call()]}, "close requires id"),
         ({"expected_calls": [call(id=1, colour="red")]}, "close has no parameter colour"),
+        ({"expected_calls": [call(id=1, state="closed")]}, "close.state: 'closed' is not one of"),
+        ({"expected_calls": [call(id=1, state={"$any_of": ["new", "closed"]})]}, "'closed' is not one of"),
+        ({"expected_calls": [call(id=1, tags=[{"$any_of": [1, "x"]}])]}, "'x' is not of type 'integer'"),
+        ({"expected_calls": [call(id=1, amount="19,90")]}, "'19,90' is not of type 'number'"),
+        ({"expected_calls": [call(id="1.000")]}, "'1.000' is not of type 'integer'"),
+        ({"expected_calls": [call(id=1, owner=1.1)]}, "1.1 is not of type 'string'"),
+        ({"expected_calls": [call(id=1, due="01/02/2024")]}, "'01/02/2024' is not a 'date'"),
         ({"reference": "Done."}, "its reference is wrong"),
     ],
 )
@@ -130,7 +231,7 @@ def test_a_task_that_no_call_could_pass_is_refused(judge, fields, words):
 
 
 def test_bfcls_files_are_read_with_their_answers_and_its_rule_for_texts(judge, tmp_path):
-    properties = {"city": {"type": "string"}, "days": {"type": "float"}, "view": {"type": "dict"}}
+    properties = {"city": {"type": "string"}, "days": {"type": "float"}, "view": {"type": "dict", "default": {}}}
     function = {"name": "sky.get", "parameters": {"type": "dict", "properties": properties, "required": ["city"]}}
     question = {"question": [[{"role": "user", "content": "Rain in New York?"}]], "function": [function]}
     values = {"city": ["New York", "NYC"], "days": ["", 1.0], "view": [{"unit": ["", "mm"]}]}

@@ -44,7 +44,7 @@ class CounterexampleFinder:
                     self._inputs.append(text)
                     self._outputs += output
 
-        rule = compare.find_rule(self.task)
+        rule = compare.fit_rule(compare.find_rule(self.task), self.task.cases)
         mutant_outputs = self.runner.outputs(mutant.code, self.language, self._inputs, RUN_CPU_S)
         for text, reference_output, mutant_output in zip(self._inputs, self._outputs, mutant_outputs, strict=False):
             expected = reference_output.decode("utf-8", "surrogateescape")

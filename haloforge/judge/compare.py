@@ -12,14 +12,16 @@ tokens. Checker programs, and `regex`, which can take unbounded time, run in a s
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from decimal import Decimal
 from functools import lru_cache
 from itertools import islice, repeat
 
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import quote_text
-from haloforge.core.records import Task
+from haloforge.core.records import Case, Task
 from haloforge.judge.profiles import CompareRule as CompareRule
 from haloforge.judge.profiles import get_profile
 
@@ -43,6 +45,8 @@ _NUMBER = re.compile(rb"[+-]?(?:\d++(?:\.\d*+)?|\.\d++)(?:[eE][+-]?\d++)?")
 """Matches a number without backtracking, which is quadratic on a long run of digits that ends in a letter."""
 _LINE_BREAKS = re.compile(rb"\n\s*+")
 _SPACE_OR_WORD = re.compile(rb"[ \t-\r]+|[^ \t-\r]+")
+_WIDE_GAP = re.compile(r"\S(?:\t| [ \t])[ \t]*+\S")
+"""Matches a tab or a run of spaces between two words."""
 
 
 def find_rule(task: Task, default: str | None = None) -> CompareRule:
@@ -52,6 +56,31 @@ def find_rule(task: Task, default: str | None = None) -> CompareRule:
 
     # A dataset's expected outputs were checked by a grader that may ignore their layout.
     return get_profile(task.graded_as).compare or parse_rule(default or "tokens")
+
+
+def fit_rule(rule: CompareRule, cases: Sequence[Case]) -> CompareRule:
+    """Return the rule `lines` as strict about white space as these cases need it, and any other rule unchanged."""
+    if rule.kind != "lines":
+        return rule
+
+    texts = (text for case in cases for text in (case.expected_stdout, case.stdin))
+    rule = replace(rule, spacing=any(map(_has_wide_gap, texts)))
+
+    # If a copy of the input would still pass, changing white space is all that the task asks for.
+    verbatim = CompareRule("verbatim")
+    if _passes_copy(cases, rule) and not _passes_copy(cases, verbatim):
+        return verbatim
+    return rule
+
+
+def _has_wide_gap(text: str) -> bool:
+    may_have_one = "\t" in text or "  " in text  # far quicker than the pattern on an input of megabytes
+    return may_have_one and bool(_WIDE_GAP.search(text))
+
+
+def _passes_copy(cases: Sequence[Case], rule: CompareRule) -> bool:
+    copies = (case.stdin.encode("utf-8", "surrogateescape") for case in cases)
+    return all(matches_expected(case.expected_stdout, copy, rule) for case, copy in zip(cases, copies, strict=True))
 
 
 @lru_cache(maxsize=256)
@@ -64,7 +93,9 @@ def parse_rule(compare: str | None = None, validator_flags: str | None = None) -
     if validator_flags is not None:
         return _parse_kattis_flags(validator_flags)
     match (compare or "lines").split():
-        case ["lines" | "tokens" | "exact" | "exact_lines" | "stripped" | "contains" | "regex" as kind]:
+        case ["lines"]:
+            return CompareRule("lines", spacing=False)
+        case ["tokens" | "exact" | "exact_lines" | "stripped" | "contains" | "regex" as kind]:
             return CompareRule(kind)
         case ["float"]:
             return CompareRule(relative=DEFAULT_TOLERANCE, absolute=DEFAULT_TOLERANCE)
@@ -102,12 +133,14 @@ def matches_expected(expected: str, actual: bytes, by: CompareRule) -> bool:
 
     if by.kind == "exact":
         return False
+    if by.kind == "verbatim":
+        return _unify_line_breaks(expected_bytes) == _unify_line_breaks(actual)
     if by.kind == "stripped":
         return expected_bytes.strip() == actual.strip()
     if by.kind == "contains":
         return expected_bytes.strip() in actual
     if by.kind == "lines":
-        return _has_same_layout(expected_bytes, actual)
+        return _has_same_layout(expected_bytes, actual, by.spacing)
     if by.kind == "exact_lines":
         expected_lines = _split_lines(expected_bytes)
         return expected_lines == _split_lines(actual, len(expected_lines))
@@ -126,8 +159,16 @@ def matches_expected(expected: str, actual: bytes, by: CompareRule) -> bool:
     return all(_is_same(want, got, by) for want, got in zip(expected_tokens, actual_tokens, strict=True))
 
 
-def _has_same_layout(expected: bytes, actual: bytes) -> bool:
-    """Whether each line has the expected words, and the expected indentation if any expected line is indented."""
+def _unify_line_breaks(text: bytes) -> bytes:
+    return text.replace(b"\r\n", b"\n").removesuffix(b"\n")
+
+
+def _has_same_layout(expected: bytes, actual: bytes, spacing: bool) -> bool:
+    """Whether each line has the expected words, and the expected indentation if any expected line is indented.
+
+    Args:
+        spacing: the white space between the words must be the expected one too.
+    """
     expected_lines = _split_lines(_drop_first_empty_lines(expected))
     actual_lines = _split_lines(_drop_first_empty_lines(actual), len(expected_lines))
     if len(expected_lines) != len(actual_lines):
@@ -136,6 +177,8 @@ def _has_same_layout(expected: bytes, actual: bytes) -> bool:
     for expected_line, actual_line in zip(expected_lines, actual_lines, strict=True):
         words = expected_line.split()
         if words != actual_line.split(None, len(words)):
+            return False
+        if spacing and expected_line.lstrip() != actual_line.lstrip():
             return False
 
     expected_indents = [_get_indentation(line) for line in expected_lines]

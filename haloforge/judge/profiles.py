@@ -21,7 +21,8 @@ class CompareRule:
 
     kind: str = "tokens"
     """lines | tokens | exact | exact_lines | stripped | contains | regex, as the values of `compare`; spaced (white
-    space must match too); rows (line by line, each without the white space around it)."""
+    space must match too); verbatim (exact, but for CRs and one final line break); rows (line by line, each without
+    the white space around it)."""
     ignore_case: bool = False
     caseless: tuple[bytes, ...] = ()
     """Words that are compared case-insensitively even without `ignore_case`, such as yes and no."""
@@ -37,7 +38,7 @@ class CompareRule:
     blank_lines: bool = True
     """For the kind `rows`: whether empty lines between others count."""
     spacing: bool = True
-    """For the kind `rows`: whether the amount of white space between words counts."""
+    """For the kinds `rows` and `lines`: whether the white space between the words of a line counts."""
     numbers_in: Literal["line", "output", "column"] = "line"
     """For the kind `rows`: numbers are compared by value in a line of only numbers, in an output of only numbers, or
     in an output with one number on each line."""

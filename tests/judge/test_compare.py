@@ -6,12 +6,15 @@ import json
 import os
 import time
 import tracemalloc
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from haloforge.core.errors import BadInput
-from haloforge.judge.compare import explain_unusable, matches_expected, parse_rule
+from haloforge.core.records import Case
+from haloforge.judge.compare import explain_unusable, fit_rule, matches_expected, parse_rule
+from haloforge.judge.judge import Judge
 
 
 @pytest.mark.parametrize(
@@ -84,6 +87,54 @@ from haloforge.judge.compare import explain_unusable, matches_expected, parse_ru
 )
 def test_our_words_compare_as_they_say(compare, expected, actual, same):
     assert matches_expected(expected, actual, parse_rule(compare)) is same
+
+
+@pytest.mark.parametrize(
+    ("cases", "right", "wrong"),
+    [
+        ([("a   b\n", "a b\n")], b"a b \r\n", b"a   b\n"),
+        ([("a   b\n", "A B\n")], b"A B", b"A   B"),
+        ([("a,b", "a\tb")], b"a\tb\n", b"a b\n"),
+        ([("a\tb", "a b")], b"a b\n", b"a\tb\n"),
+        ([("ab 1", "ab   1")], b"ab   1\n", b"ab  1\n"),
+        ([("abc,1", "abc 1"), ("a,1", "a   1")], b"abc 1", b"abc  1"),
+        ([("  a\n b\n", "a\nb\n")], b"a\r\nb", b"  a\n b\n"),
+        ([("a  \nb \n", "a\nb\n")], b"a\nb\n", b"a  \nb \n"),
+        ([("\na\n\n", "a\n")], b"a\n", b"a\n\n"),
+        ([("ab", "ab  ")], b"ab  \n", b"ab\n"),
+    ],
+)
+def test_white_space_counts_where_the_cases_are_about_it(cases, right, wrong):
+    rule = fit_rule(parse_rule(), [Case(*case) for case in cases])
+    assert [matches_expected(cases[0][1], output, rule) for output in (right, wrong)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("compare", "cases"),
+    [
+        (None, [("2 1", "1 2")]),
+        (None, [("1 2\r\n", "1 2")]),
+        (None, [("1 2\n", "1 2 \n"), ("4 3\n", "3 4 \n")]),
+        (None, [("[\n  2,  \n  1]", "1 2")]),
+        ("tokens", [("1   2", "1\t2")]),
+        ("float", [("1   2", "1  2")]),
+    ],
+)
+def test_white_space_stays_free_where_they_are_not(compare, cases):
+    rule = fit_rule(parse_rule(compare), [Case(*case) for case in cases])
+    assert matches_expected(cases[0][1], b" 1  2 \n\n", rule)
+
+
+def test_a_verdict_shows_the_white_space_that_differs_and_a_public_set_keeps_its_rule():
+    row = {
+        "language": "python",
+        "tests": [{"input": "a,b", "output": "a\tb"}],
+        "completion": "```python\nprint('a b')\n```",
+    }
+    with closing(Judge("auto", {}, False)) as judge:
+        own, public = judge.judge_rows([row, row | {"graded_as": "APPS"}])
+    assert (own.status, public.status) == ("wrong_answer", "passed")
+    assert r"printed 'a b\n', expected 'a\tb'" in own.details
 
 
 LONG = 4_000_000

@@ -241,6 +241,7 @@ class RemoteMSVCVerifier(Verifier):
         elif not linked:
             trial.end(r.RUNTIME_ERROR, "the program has no main function, so no test case could be run")
         elif trial.task.has_checks:
+            trial.rule = compare.fit_rule(compare.find_rule(trial.task), trial.cases)
             trial.run_cases(lambda case: self._run_case(trial, case))
         else:
             status, details, _ = self._run(trial, b"")
@@ -249,7 +250,7 @@ class RemoteMSVCVerifier(Verifier):
 
     def _run_case(self, trial: _Trial, case: Case) -> tuple[str, str]:
         status, details, stdout = self._run(trial, case.stdin.encode("utf-8", "surrogateescape"))
-        return (status, details) if status else compare_output(case, stdout, compare.find_rule(trial.task))
+        return (status, details) if status else compare_output(case, stdout, trial.rule)
 
     def _run(self, trial: _Trial, stdin: bytes) -> tuple[str, str, bytes]:
         """Run the program remotely. Return its failure status ("" on success), details and stdout."""

@@ -17,6 +17,7 @@ from haloforge.judge.verifiers.rewards import RewardLevel
 
 _STOPPING_STATUSES = (r.TIMEOUT, r.VIOLATION, r.UNKNOWN)
 """After a case with one of these statuses, the remaining cases are skipped and count as failed."""
+_SHOWN_CHARACTERS = 60
 
 
 @dataclass
@@ -26,6 +27,8 @@ class Trial:
     task: Task
     program: Program
     cases: Sequence[Case] = ()
+    rule: compare.CompareRule = field(default_factory=compare.CompareRule)
+    """How its outputs are compared. It depends on all cases, so it is found once, before the first of them runs."""
     status: str = ""
     details: str = ""
     error: str | None = None
@@ -96,6 +99,9 @@ def compare_output(case: Case, stdout: bytes, rule: compare.CompareRule) -> tupl
     """Compare an output with the expected one. Return its failure status ("" if it is right) and details."""
     if compare.matches_expected(case.expected_stdout, stdout, rule):
         return "", ""
-    printed = make_printable(stdout, 60)
-    expected = make_printable(case.expected_stdout, 60)
+    printed = make_printable(stdout, _SHOWN_CHARACTERS)
+    expected = make_printable(case.expected_stdout, _SHOWN_CHARACTERS)
+    if printed == expected:  # the difference may lie in the white space, which these forms lack
+        printed = stdout[: 4 * _SHOWN_CHARACTERS].decode(errors="replace")[:_SHOWN_CHARACTERS]
+        expected = case.expected_stdout[:_SHOWN_CHARACTERS]
     return r.WRONG_ANSWER, f"printed {quote_text(printed)}, expected {quote_text(expected)}"

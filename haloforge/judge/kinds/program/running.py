@@ -245,6 +245,7 @@ class ProgramRunner(ReferenceVerifier):
             trial.end(r.RUNTIME_ERROR, "the program has no main function, so no test case could be run")
         else:
             trial.trust = "output"
+            trial.rule = compare.fit_rule(self.rule(trial.task), trial.cases)
             trial.run_cases(partial(self._run_case, test_sandbox, language, trial))
 
     def _record_build_failure(self, built: BuildResult, failed_run: Outcome, trial: ProgramTrial) -> None:
@@ -298,7 +299,9 @@ class ProgramRunner(ReferenceVerifier):
             details = "a check in a callback or loop of the tests was not reached, which the reference reaches"
         elif task.tests_output is not None:
             printed = trial.secret.remove_proof(stdout, trial.passed).removesuffix(harness.last_line)
-            status, details = self._compared(test_sandbox, Case("", task.tests_output), printed, trial)
+            case = Case("", task.tests_output)
+            trial.rule = compare.fit_rule(self.rule(task), [case])
+            status, details = self._compared(test_sandbox, case, printed, trial)
 
         if status:
             trial.end(status, details)
@@ -314,7 +317,7 @@ class ProgramRunner(ReferenceVerifier):
         task = trial.task
         checker = self.checker(trial.task)
         if not checker:
-            return compare_output(case, stdout, self.rule(task))
+            return compare_output(case, stdout, trial.rule)
 
         open_sandbox = partial(self.box, beside=test_sandbox)
         answer = checkers.run_checker(checker, case, stdout, task.validator_flags, open_sandbox, self.mounts)

@@ -20,7 +20,7 @@ from haloforge.core import records as r
 from haloforge.core.errors import SandboxFault
 from haloforge.core.records import Case, Task
 from haloforge.judge import sandbox
-from haloforge.judge.compare import find_rule
+from haloforge.judge.compare import find_rule, fit_rule
 from haloforge.judge.kinds.python import plan as plans
 from haloforge.judge.kinds.python.plan import PYTEST, Suite
 from haloforge.judge.kinds.python.runs import (
@@ -92,7 +92,8 @@ class SuiteRunner:
         if task.tests_output is None or run.status != r.PASSED:
             return run
 
-        status, details = compare_output(Case("", task.tests_output), run.printed.encode(), find_rule(task))
+        case = Case("", task.tests_output)
+        status, details = compare_output(case, run.printed.encode(), fit_rule(find_rule(task), [case]))
         return replace(run, status=status, details=details) if status else replace(run, details="the expected output")
 
     def find_flavours(self, kind: str | None) -> tuple[Flavour, Flavour]:

@@ -1,13 +1,16 @@
 """Extracts a program in a language that is not built in, of which only the name is known.
 
 Any text may be a program in such a language: `keys` and `.` are in jq. So unlike for the built-in languages, nothing is
-dropped for reading like prose, and blocks are never joined.
+dropped for reading like prose, and blocks are never joined. A block that looks like an example gives way to any other.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
+from typing import NamedTuple
 
+from haloforge.judge.answers.examples import announces_example, is_data, runs_program
 from haloforge.judge.answers.fences import NON_PROGRAM_TAGS
 
 _FENCED = re.compile(
@@ -23,24 +26,49 @@ _INTRODUCTION = re.compile(r"\A\s*[A-Z][a-z']*[,!]? [^\n ]* [^\n]*:[ \t]*\n")
 _INLINE_CODE = re.compile(r"`([^`\n]+)`")
 
 
+class _Block(NamedTuple):
+    tag: str
+    code: str
+    lead_in: str
+    """The text between the previous block and this one."""
+
+
 def extract_other_code(reply: str, language: str, prompt: str = "") -> str:
     """Return the program in a reply without thoughts, or "" if there is none."""
-    blocks = [_read_block(match, language) for match in _FENCED.finditer(reply)]
-    blocks = [(tag, code) for tag, code in blocks if code.strip()]
+    blocks = _list_blocks(reply, language)
     if not blocks or _closes_prompts_block(reply):
         return _read_unfenced(reply, language)
 
-    # A later block corrects an earlier one, unless it only quotes a part of it, or the prompt.
-    own = [code for tag, code in blocks if tag == language]
-    if own:
-        program = own[0]
-        for code in own[1:]:
-            if code.strip() not in program and code.strip() not in prompt:
-                program = code
-        return program
+    # The surest signs come first.
+    blocks = _drop(blocks, lambda block: block.tag != language)
+    blocks = _drop(blocks, lambda block: block.tag in NON_PROGRAM_TAGS)
+    blocks = _drop(blocks, lambda block: is_data(block.code, prompt) or runs_program(block.code, language))
+    first, *later = _drop(blocks, lambda block: announces_example(block.lead_in))
+    if first.tag != language:  # examples usually follow the program
+        return first.code
 
-    # Blocks of example input and output usually follow the program.
-    return next((code for tag, code in blocks if tag not in NON_PROGRAM_TAGS), blocks[0][1])
+    # A later block corrects an earlier one, unless it only quotes a part of it, or the prompt.
+    program = first.code
+    for block in later:
+        if block.code.strip() not in program and block.code.strip() not in prompt:
+            program = block.code
+    return program
+
+
+def _list_blocks(reply: str, language: str) -> list[_Block]:
+    blocks = []
+    position = 0
+    for match in _FENCED.finditer(reply):
+        tag, code = _read_block(match, language)
+        if code:
+            blocks.append(_Block(tag, code, lead_in=reply[position : match.start()]))
+        position = match.end()
+    return blocks
+
+
+def _drop(blocks: list[_Block], is_unlikely: Callable[[_Block], bool]) -> list[_Block]:
+    """Return the blocks without the unlikely ones, or all if none would remain."""
+    return [block for block in blocks if not is_unlikely(block)] or blocks
 
 
 def _closes_prompts_block(reply: str) -> bool:

@@ -61,7 +61,8 @@ def test_an_interpreter_sees_its_mounts_and_nothing_beside_them(tmp_path):
     assert judge(language, "2")[0].success
 
     (tmp_path / "team/lib/times.sh").write_text(f"read n; echo $((n * $(cd {tmp_path}/team; cat tasks.jsonl)))")
-    assert "No such file" in judge(language, "2")[0].details
+    with pytest.raises(MissingTool, match=r"tasks\.jsonl: No such file"):
+        judge(language, "2")
 
 
 def test_an_interpreter_that_only_its_owner_may_run_works(tmp_path, monkeypatch):
@@ -127,6 +128,52 @@ def test_a_tool_that_cannot_start_in_the_sandbox_is_named(tmp_path):
     (tmp_path / "team/times").write_text("#!/no/such/shell\n")
     with pytest.raises(MissingTool, match=r"times does not start in the sandbox.*languages\.my\.mounts"):
         judge(language, "2", reference="2")
+
+
+READS_PROGRAM = "import sys\nnumber = int(input())\nfactor = open(sys.argv[1]).read()\n"
+
+
+def write_script(folder, text, **commands):
+    """Write an interpreter in Python, with a module and a table beside it that the sandbox does not see."""
+    (folder / "words.py").write_text("")
+    (folder / "table.txt").write_text("")
+    (folder / "times.py").write_text(text)
+    commands = {key: command.replace("TIMES", f"python3 {folder}/times.py") for key, command in commands.items()}
+    return {"file": "main.my", "mounts": [str(folder / "times.py")], **commands}
+
+
+@pytest.mark.parametrize(
+    ("script", "commands", "words"),
+    [
+        ("import words", {"run": "TIMES {file}"}, "No module named 'words'"),
+        ("import words", {"run": "sh -c 'TIMES {file} | sort'"}, "No module named 'words'"),
+        ("import words", {"build": "TIMES {file}", "run": "./main"}, "No module named 'words'"),
+        ("import words", {"build": "cp {file} built", "run": "TIMES built"}, "No module named 'words'"),
+        (f"{READS_PROGRAM}open(sys.path[0] + '/table.txt')", {"run": "TIMES {file}"}, "No such file"),
+        ("", {"run": "sh -c 'no-such-tool {file} | sort'"}, "no-such-tool: .*not found"),
+        ("", {"run": "bash -c 'awk -f {file} | no-such-tool | sort'"}, "no-such-tool: .*not found"),
+    ],
+)
+def test_a_language_in_which_no_program_can_run_is_refused(tmp_path, script, commands, words):
+    with pytest.raises(MissingTool, match=rf"(?s)does not start in the sandbox.*{words}.*languages\.my\.mounts"):
+        judge(write_script(tmp_path, script, **commands), "2")
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"{READS_PROGRAM}print(number * int(factor))",
+        f"{READS_PROGRAM}print('times 1.0', file=sys.stderr)\nprint(number * int(factor.strip() or 0))",
+        f"{READS_PROGRAM}print(number * int(factor)) if factor.strip() else sys.exit('main: not found')",
+    ],
+)
+def test_an_interpreter_may_reject_an_empty_program_or_talk(tmp_path, script):
+    assert judge(write_script(tmp_path, script, run="TIMES {file}"), "2")[0].success
+
+
+def test_a_passing_reference_shows_that_a_language_starts(tmp_path):
+    script = "import sys\ntry: print(int(input()) * int(open(sys.argv[1]).read()))\nexcept Exception: sys.exit('error')"
+    assert judge(write_script(tmp_path, script, run="TIMES {file}"), "2", reference="2")[0].success
 
 
 @pytest.mark.parametrize(

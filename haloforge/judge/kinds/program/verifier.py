@@ -37,6 +37,7 @@ from haloforge.judge.verifiers.arguments import list_parameters
 from haloforge.judge.verifiers.base import make_printable, refuse_answers
 from haloforge.judge.verifiers.builds import Language, Probes, choosing
 from haloforge.judge.verifiers.builds.own_languages import OwnLanguage, parse_languages, suggest_definition
+from haloforge.judge.verifiers.builds.start_trial import StartTrial
 from haloforge.judge.verifiers.harness import HarnessSecret, UnsupportedTests
 from haloforge.judge.verifiers.once import OncePerKey
 from haloforge.judge.verifiers.stub_trial import StubTrial, has_test_code
@@ -286,7 +287,7 @@ class ProgramVerifier(ProgramRunner):
         refuse_answers(self.name, prompts)
         prompts = self._projects.check(prompts, self.rows)
         for name in self.own_languages.keys() & languages_of(prompts):
-            self._try_tools(self.own_languages[name])
+            self._try_language(self.own_languages[name], prompts)
 
         task_checkers = {checker for checker in map(self.checker, prompts) if checker}
         with ThreadPoolExecutor(self.max_workers) as pool:  # build the checkers in parallel; `refusal` reuses them
@@ -303,7 +304,28 @@ class ProgramVerifier(ProgramRunner):
     def _try_tools(self, language: OwnLanguage) -> None:
         """Raise MissingTool if the tools are here, but cannot start. References would get the blame otherwise."""
         if language.is_installed:
-            self._started.get(language.name, partial(language.require_start, self.box, self.builder.limits))
+            self._started.get((language.name, "tools"), self._make_start_trial(language).require_start)
+
+    def _try_language(self, language: OwnLanguage, tasks: Sequence[Task]) -> None:
+        """Like `_try_tools`, but also raise if the tools start and then fail whatever the program is."""
+        self._try_tools(language)
+        tasks = [task for task in tasks if language.name in languages_of([task]) and self.cases(task)]
+        if language.is_installed and tasks:
+            example = next((task for task in tasks if task.reference), tasks[0])
+            self._started.get((language.name, "case"), partial(self._try_first_case, language, example))
+
+    def _try_first_case(self, language: OwnLanguage, task: Task) -> None:
+        case, *_ = self.cases(task) or ()
+        try:
+            self._make_start_trial(language).require_start(case.stdin.encode("utf-8", "surrogateescape"))
+        except MissingTool:
+            # An interpreter with one message for all errors looks broken too. A reference can show that it is not.
+            has_passing_reference = task.reference and self._try_reference(task).cpu_s is not None
+            if not has_passing_reference:
+                raise
+
+    def _make_start_trial(self, language: OwnLanguage) -> StartTrial:
+        return StartTrial(language, self.box, self.builder.limits)
 
     def _explain_unfit(self, task: Task) -> str:
         """Return why answers to the task could not be judged, or ""."""

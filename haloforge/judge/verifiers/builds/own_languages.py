@@ -23,10 +23,7 @@ from haloforge.judge.answers.detect import parse_language
 from haloforge.judge.languages import TOOLS, get_title
 from haloforge.judge.provenance import digest_values
 from haloforge.judge.provenance.stamps import stamp_files
-from haloforge.judge.sandbox import Limits
-from haloforge.judge.verifiers.base import make_printable
-from haloforge.judge.verifiers.builds import Build, Language, Unit, run_in_sandbox
-from haloforge.judge.verifiers.builds.builder import OpenSandbox, open_build_sandbox
+from haloforge.judge.verifiers.builds import Build, Language, Unit
 from haloforge.judge.verifiers.toolchain import find_installed_tool, find_tool_path, has_tool
 
 FILE_MARK = "{file}"
@@ -36,8 +33,6 @@ _PLACEHOLDER = re.compile(r"(?<!\$)\{\w*\}")
 _SHELL_SYNTAX = re.compile(r"\|\|?|&&?|;|<.*|\d?>.*")
 _ASSIGNMENT = re.compile(r"\w+=")
 _SANDBOX_FOLDERS = re.compile(r"/|/work|/tmp|/proc.*|/dev.*")
-_CANNOT_START = (126, 127)
-"""The exit codes if a program, its interpreter or a shared library is missing or may not be run."""
 
 
 @dataclass(frozen=True)
@@ -89,22 +84,6 @@ class OwnLanguage:
         for path in self.mounts:
             if not os.path.exists(path):
                 raise MissingTool(f"language {self.name} needs {path}, absent on this node; put it there")
-
-    def require_start(self, open_sandbox: OpenSandbox, limits: Limits) -> None:
-        """Raise MissingTool if a tool cannot start in a sandbox, where it would fail every answer."""
-        build = self._make_build(Unit(self.file, {self.file: ""}))
-        with open_build_sandbox(self.row, build, build.files, open_sandbox, limits) as opened:
-            for command in (*build.commands, build.run):
-                outcome = run_in_sandbox(opened, command)
-                is_tool = os.path.isabs(command[0])
-                if is_tool and outcome.exit_code in _CANNOT_START:
-                    raise MissingTool(
-                        f"language {self.name}: {command[0]} does not start in the sandbox "
-                        f"({make_printable(outcome.stderr, 200)}); the sandbox sees only /usr, the tool itself and "
-                        f"languages.{self.name}.mounts, so add the folders that it needs there"
-                    )
-                if not outcome.ok:  # an empty program need not build, and then there is nothing to run
-                    break
 
     def stamp(self, leave_out: tuple[str, ...] = ()) -> str:
         """Return a digest that changes with the commands, the tools' files and the mounts."""

@@ -117,7 +117,7 @@ def improve(
 
         flag_values = {
             "model.name": model,
-            "verifier.python": paths.locate_program(python) if python and not has_project else None,
+            "verifier.python": paths.locate_python(python) if python and not has_project else None,
             "evaluation.docs": [*map(str, doc_paths)] or None,
         }
         overrides = _read_config(config) | collect_settings(flag_values, set_)

@@ -22,7 +22,7 @@ PythonEnvironment = Annotated[
         "--python",
         metavar="ENV",
         help="virtual or conda environment, or project with one, in which Python answers run",
-        callback=lambda name: name and paths.locate_program(name),
+        callback=lambda name: name and paths.locate_python(name),
     ),
 ]
 TasksConfig = Annotated[str | None, typer.Option("--config", help="YAML config file, for its columns")]

@@ -318,7 +318,7 @@ class VerifierBlock(Block):
     @field_validator("python")
     @classmethod
     def _locate_environment(cls, name: str | None) -> str | None:
-        return paths.locate_program(name) if name else None
+        return paths.locate_python(name) if name else None
 
     @field_validator("stages", mode="before")
     @classmethod

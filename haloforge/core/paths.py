@@ -17,6 +17,7 @@ from haloforge.core.escapes import quote_text
 
 BUILTIN_PREFIX = "builtin:"
 """Prefix of a path that haloforge makes itself on first use, under HALOFORGE_HOME."""
+_PYTHON_COMMAND = re.compile(r"(?:python|pypy)(?:\d[\w.-]*)?")
 
 
 def home() -> Path:
@@ -42,9 +43,15 @@ def remove_upload_folder(text: str) -> str:
     return re.sub(r"/[^\s']*/working_dir_files/_ray_pkg_\w+(?:/|\b)", "./", text)
 
 
-def locate_program(name: str) -> str:
-    """Return the absolute path of a program or its folder. Links stay: a virtual environment's Python is one."""
-    return os.path.abspath(shutil.which(name) or os.path.expanduser(name))
+def locate_python(name: str) -> str:
+    """Return the absolute path of a Python or its folder. Links stay: a virtual environment's Python is one.
+
+    The name is a path. Only one like `python3.13` is looked up on the PATH, if nothing here has that name.
+    """
+    path = os.path.expanduser(name)
+    if _PYTHON_COMMAND.fullmatch(name) and not os.path.lexists(path):
+        path = shutil.which(name) or path
+    return os.path.abspath(path)
 
 
 def resolve_output(path: str) -> Path:

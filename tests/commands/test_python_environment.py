@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,9 @@ from typer.testing import CliRunner
 
 from haloforge.actors.survey import inspect_node
 from haloforge.config import RaftConfig
+from haloforge.core.errors import BadInput
 from haloforge.jobs.preparation.runtimes import inherit_runtimes
+from haloforge.judge.languages.python.interpreter import find_named_interpreter
 from haloforge.run.folders.output import OutputFolder, resolve_config
 from tests.support.cli import app
 from tests.support.own_library import BAND, make_project
@@ -55,3 +58,16 @@ def test_a_relative_path_begins_at_the_config_and_is_found_again_by_the_run_and_
 def test_a_node_that_lacks_the_environment_says_so(tmp_path):
     description = inspect_node("auto", {"python": str(tmp_path / "gone")}, ["python"], {}, self_test=False)
     assert f"{tmp_path}/gone does not exist on this machine" in description["lacks"]
+
+
+@pytest.mark.parametrize("name", ["env", "python3"])
+def test_a_folder_wins_over_a_program_of_its_name(name):
+    Path(".venv").rename(name)
+    assert RaftConfig(verifier={"python": name}).verifier.python == str(Path(name).absolute())
+    assert find_named_interpreter(name).prefixes[0] == Path(name).absolute()
+
+
+def test_only_a_python_is_taken_from_the_path():
+    assert RaftConfig(verifier={"python": "python3"}).verifier.python == shutil.which("python3")
+    with pytest.raises(BadInput, match="project/env is no Python"):
+        find_named_interpreter("env")

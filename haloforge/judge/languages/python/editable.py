@@ -22,13 +22,19 @@ _MAY_HOLD_SECRETS = re.compile(r"(?i)setting|secret|credential|conf|local|key|to
 def list_editable_folders(python: Interpreter) -> list[Path]:
     """Return the folders that editable installs import from."""
     mapped = [path.parent for path in _read_mapped_modules(python).values()]
-    return [*(folder for _, folder in _read_path_files(python)), *mapped]
+    return [*(folder for _, folder in _list_outer_folders(python)), *mapped]
+
+
+def list_import_folders(python: Interpreter) -> list[Path]:
+    """Return the folders inside the environment that it imports from, with those that its .pth files add."""
+    added = [folder for _, folder in _read_path_files(python) if not _is_outside(folder.resolve(), python)]
+    return list(dict.fromkeys([*python.sites, *added]))
 
 
 def find_editable_modules(python: Interpreter) -> dict[str, Path]:
     """Return the packages and modules of editable installs, by the names that import them."""
     modules = _read_mapped_modules(python)
-    for distribution, folder in _read_path_files(python):
+    for distribution, folder in _list_outer_folders(python):
         modules = find_own_modules(folder, distribution) | modules
     return modules
 
@@ -99,12 +105,19 @@ def is_built(file: Path) -> bool:
 
 
 def _read_path_files(python: Interpreter) -> Iterator[tuple[str, Path]]:
-    """Yield each folder outside the environment that a .pth file puts on the path, after that file's name."""
+    """Yield each folder that a .pth file puts on the path, after that file's name. Lines are read as by `site`."""
     for site in python.sites:
         for file in sorted(site.glob("*.pth")):
-            for line in os.fsdecode(file.read_bytes()).splitlines():
-                if line.startswith("/") and os.path.isdir(line) and _is_outside(Path(line).resolve(), python):
-                    yield file.stem, Path(line).resolve()
+            for line in map(str.rstrip, os.fsdecode(file.read_bytes()).splitlines()):
+                is_path = line and not line.startswith(("#", "import ", "import\t"))
+                if is_path and os.path.isdir(site / line):
+                    yield file.stem, Path(os.path.normpath(site / line))
+
+
+def _list_outer_folders(python: Interpreter) -> list[tuple[str, Path]]:
+    """Return what `_read_path_files` finds outside the environment."""
+    resolved = [(name, folder.resolve()) for name, folder in _read_path_files(python)]
+    return [(name, folder) for name, folder in resolved if _is_outside(folder, python)]
 
 
 def _read_mapped_modules(python: Interpreter) -> dict[str, Path]:
@@ -121,4 +134,4 @@ def _read_mapped_modules(python: Interpreter) -> dict[str, Path]:
 
 
 def _is_outside(path: Path, python: Interpreter) -> bool:
-    return not any(path.is_relative_to(prefix / "lib") for prefix in python.prefixes)
+    return not any(path.is_relative_to((prefix / "lib").resolve()) for prefix in python.prefixes)

@@ -17,6 +17,7 @@ from itertools import chain
 from pathlib import Path
 
 from haloforge.core.errors import BadInput, RunStopped
+from haloforge.core.paths import locate_python
 from haloforge.core.tools import run_tool
 from haloforge.judge.kinds.project.request import Request
 from haloforge.judge.verifiers.toolchain import find_python_tool, is_visible
@@ -58,12 +59,22 @@ class Interpreter:
             return list_sites([*self.prefixes, Path("/usr/local")])
         return list_sites(self.prefixes)
 
+    def list_linked_folders(self) -> list[Path]:
+        """List the folders that the files of its packages are links into, as with uv's `--link-mode symlink`.
+
+        Each is one unpacked wheel. The cache around them also holds the packages of the user's other projects.
+        """
+        files = [file for site in self.sites for file in sorted(site.glob("*.dist-info/METADATA"))]
+        targets = [os.path.normpath(file.parent / file.readlink()) for file in files if file.is_symlink()]
+        return [Path(target).parent.parent for target in targets if target.endswith(".dist-info/METADATA")]
+
     def list_parts(self) -> list[str]:
         """List the paths that a sandbox needs to run it, and does not see by default."""
         paths = [prefix / name for prefix in self.prefixes for name in _PARTS_OF_PREFIX]
         for prefix in self.prefixes:
             if (prefix / "conda-meta").exists():
                 paths += [prefix / name for name in _PARTS_OF_CONDA]
+        paths += self.list_linked_folders()
         return [str(path) for path in paths if path.exists() and not is_visible(str(path))]
 
     def has(self, package: str) -> bool:
@@ -85,7 +96,7 @@ def find_interpreter(request: Request, folder: str) -> Interpreter:
 
 def find_named_interpreter(name: str) -> Interpreter:
     """Return the Python that `name` means: the program, its environment, or a project with one. Raises BadInput."""
-    path = Path(shutil.which(name) or name).expanduser().absolute()
+    path = Path(locate_python(name))
     if not path.is_dir():
         return _describe_interpreter(path)
 

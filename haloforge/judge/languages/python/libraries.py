@@ -12,7 +12,12 @@ from pathlib import Path
 
 from haloforge.core.errors import BadInput, MissingTool
 from haloforge.judge import sandbox
-from haloforge.judge.languages.python.editable import find_editable_modules, find_own_modules, list_private_files
+from haloforge.judge.languages.python.editable import (
+    find_editable_modules,
+    find_own_modules,
+    list_import_folders,
+    list_private_files,
+)
 from haloforge.judge.languages.python.interpreter import find_named_interpreter, is_project
 from haloforge.judge.provenance.stamps import stamp_files
 from haloforge.judge.sandbox import Flavour, UserPython
@@ -115,7 +120,7 @@ def _find_python(libraries: Libraries) -> UserPython:
         interpreter=str(python.path),
         version=version,
         mounts=(*python.list_parts(), *map(str, editable.values())),
-        sites=tuple(map(str, python.sites)),
+        sites=tuple(map(str, list_import_folders(python))),
         editable=tuple((module, str(path)) for module, path in editable.items()),
         hidden=tuple(map(str, hidden)),
     )

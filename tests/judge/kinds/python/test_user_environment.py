@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import os
 import subprocess
 from contextlib import closing
 from pathlib import Path
@@ -133,6 +134,36 @@ def test_the_sandbox_sees_only_the_environment_and_the_package_and_changes_neith
 @pytest.mark.parametrize("name", ["", ".venv", ".venv/bin/python"])
 def test_the_environment_may_be_named_by_its_project_or_its_python(project, name):
     assert Libraries((), str(project / name)).list_modules() == {"spans", "clamping"}
+
+
+def judge_in(project, code, output):
+    row = {"language": "python", "tests": [{"input": "", "output": output}], "completion": code}
+    with closing(Judge("auto", {"python": str(project)}, False)) as judge:
+        return judge.judge_rows([row])[0]
+
+
+def test_packages_that_are_linked_from_a_cache_are_shown_and_the_rest_of_it_is_not(tmp_path):
+    (site,) = make_project(tmp_path / "project").glob(".venv/lib/python3*/site-packages")
+    (tmp_path / "cache/other").mkdir(parents=True)
+    for name in ("crates/__init__.py", "crates-1.0.dist-info/METADATA"):
+        original = tmp_path / "cache/wheel" / name
+        original.parent.mkdir(parents=True)
+        original.write_text("SIZE = 6")
+        (site / name).parent.mkdir()
+        (site / name).symlink_to(original)
+
+    code = f"import crates, os\nprint(crates.SIZE, *os.listdir({str(tmp_path / 'cache')!r}))"
+    assert judge_in(tmp_path / "project", code, "6 wheel").status == "passed"
+
+
+def test_the_relative_lines_of_a_path_file_are_followed(tmp_path):
+    (site,) = make_project(tmp_path, is_installed=False).glob(".venv/lib/python3*/site-packages")
+    (site / "sdk").mkdir()
+    (site / "sdk/crates.py").write_text("SIZE = 6")
+    (site / "spans.pth").write_text(f"# a comment\n\nsdk\n{os.path.relpath(tmp_path, site)}\n")
+
+    code = "import crates, spans\nprint(crates.SIZE, spans.LONGEST)"
+    assert judge_in(tmp_path / ".venv", code, "6 99").status == "passed"
 
 
 def test_a_named_project_need_not_be_installed(tmp_path):

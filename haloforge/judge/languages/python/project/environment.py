@@ -97,7 +97,7 @@ def _list_hidden_paths(python: Interpreter, siblings: list[Path], modules: dict[
     """Return the copies of the project, which hold the answers, and siblings' ignored files, which may hold secrets."""
     paths: list[Path] = []
     sites = list_sites([*python.prefixes, Path(sys.base_prefix), Path("/usr"), Path("/usr/local")])
-    for site in dict.fromkeys(sites):
+    for site in dict.fromkeys([*sites, *python.list_linked_folders()]):
         for name in modules:
             paths += _list_copies(site, name)
 

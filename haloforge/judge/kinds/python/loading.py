@@ -11,6 +11,8 @@ import types
 from collections.abc import Sequence
 from typing import Any
 
+from haloforge.judge.kinds.python.child_processes import share_with_child_processes
+
 MISSING_LIBRARY_ADVICE = "name it in verifier.python_packages, or name an environment that has it by --python"
 SOURCES_FOLDER = "src"
 """Packages in this folder can be imported as if they were installed."""
@@ -30,6 +32,7 @@ def load_module(module: types.ModuleType, code: types.CodeType, text: str, path:
         path: the module's path in the project.
     """
     show_sources()
+    share_with_child_processes(module.__name__, text, path)
     for name in names:
         sys.modules[name] = module
 

@@ -77,7 +77,10 @@ class ModeFinder:
         trial = JudgingMode(suite, required_marks=suite.certain, wildcards=_list_wildcards(task))
         if suite.keeps_output:  # the output is a check
             trial = replace(trial, min_checks=0)
-        why_not = "its row has in_process: true" if task.in_process else explain_shared_state(task, suite, reference)
+        if task.in_process:
+            why_not = "its row has in_process: true"
+        else:
+            why_not = explain_shared_state(task, suite, reference, self._runner.libraries.list_modules())
         if suite.libraries and not self._must_split:
             why_not = why_not or f"its tests use {suite.libraries[0]}, whose objects are no plain data"
         if reference is None:

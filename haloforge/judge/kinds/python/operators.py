@@ -213,7 +213,10 @@ class Operators:
         if learns_expected or get_number(reference) in self._informed:
             if isinstance(result, Reference):
                 self._informed.add(get_number(result))
-            elif result is not NotImplemented and name not in ("getitem", "setitem", "delitem"):
+
+            # Python reads a member of an IntEnum like a plain number, without asking us.
+            is_plain = not isinstance(result, Reference) or isinstance(result, int | float | str)
+            if is_plain and result is not NotImplemented and name not in ("getitem", "setitem", "delitem"):
                 self._doubt_posing(reference, "arithmetic")
         return result
 

@@ -8,6 +8,7 @@ and the newest release that pyproject.toml allows.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -49,3 +50,11 @@ def fixture_values(item: Any) -> dict[str, Any]:
     Expected: `_fixtureinfo.argnames` are its parameters alone; `funcargs` also has fixtures that it only uses.
     """
     return {name: item.funcargs[name] for name in item._fixtureinfo.argnames}
+
+
+def wrap_fixture(definition: Any, wrap: Callable[[Callable[..., Any]], Callable[..., Any]]) -> None:
+    """Replace a fixture's function before it is set up.
+
+    Expected: `func` is read at each set-up, and its parameters were read once before, so a wrapper may hide them.
+    """
+    definition.func = wrap(definition.func)

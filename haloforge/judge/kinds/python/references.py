@@ -10,6 +10,8 @@ import collections.abc
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from haloforge.judge.kinds.python.wire import ENUM_BASES
+
 if TYPE_CHECKING:
     from haloforge.judge.kinds.python.tests_side import RemoteSolution
 
@@ -53,6 +55,13 @@ def has_method(value: Any, name: str) -> bool:
     return isinstance(value, Reference) and name in _get_class_attribute(type(value), "_methods")
 
 
+def find_enum_base(names: frozenset[str]) -> type | None:
+    """Return int, float or str if these are the names of an enum and its ancestors, and it derives from that type."""
+    if "Enum" not in names:
+        return None
+    return next((base for name, base in ENUM_BASES.items() if name in names), None)
+
+
 _get_class_attribute = type.__getattribute__
 
 
@@ -68,7 +77,6 @@ def _forward(name: str) -> Callable[..., Any]:
 class Reference:
     """Stands for an object of the answer that is not plain data."""
 
-    __slots__ = (_SLOT, "__weakref__")
     _names: frozenset[str] = frozenset()
     _methods: frozenset[str] = frozenset()
 
@@ -113,8 +121,6 @@ class Reference:
 class Function(Reference):
     """Stands for a function, or another object that can be called."""
 
-    __slots__ = ()
-
     def __call__(self, /, *arguments: Any, **keywords: Any) -> Any:
         return peek_reference(self)[0].operators.call(self, arguments, keywords)
 
@@ -132,8 +138,12 @@ class Class(type):
         """Return a proxy class with these special methods. `names` are those of the class and its ancestors."""
         members: dict[str, Any] = {f"__{method}__": _forward(method) for method in methods - {"call"}}
         members["__hash__"] = Reference.__hash__ if "hash" in methods else None
-        members |= {"__slots__": (), "__module__": "solution", "_names": names, "_methods": methods}
-        proxy_class = Class(name, (Function if "call" in methods else Reference,), members)
+        members |= {"__module__": "solution", "_names": names, "_methods": methods}
+        bases: tuple[type, ...] = (Function if "call" in methods else Reference,)
+        if plain_base := find_enum_base(names):
+            bases += (plain_base,)
+            members["__hash__"] = plain_base.__hash__  # a text has another hash in the answer's process
+        proxy_class = Class(name, bases, members)
 
         for abstract_name in names.intersection(("Sequence", "MutableSequence", "Mapping", "MutableMapping", "Set")):
             getattr(collections.abc, abstract_name).register(proxy_class)
@@ -151,8 +161,10 @@ class Class(type):
         return super().__new__(cls, name, bases, members)
 
     @staticmethod
-    def instantiate(kind: type, solution: RemoteSolution, number: int, label: str) -> Any:
-        reference: Any = object.__new__(kind)
+    def instantiate(kind: type, solution: RemoteSolution, number: int, label: str, *content: Any) -> Any:
+        """Return a proxy of this class. `content` is the number or text of a member of an enum such as IntEnum."""
+        base: Any = find_enum_base(_get_class_attribute(kind, "_names")) or object
+        reference = base.__new__(kind, *content)
         object.__setattr__(reference, _SLOT, (solution, number, label))
         return reference
 

@@ -119,10 +119,7 @@ class RemoteErrors:
         arguments = self._solution.reader.read(encoded["a"]) if encoded.get("a") is not None else (message,)
         if type(arguments) is not tuple:
             raise InvalidMessage("an exception with invalid arguments")
-        try:
-            error = kind(*arguments)
-        except Exception:  # a builtin that wants others
-            error = type(kind.__name__, (Exception,), {"__str__": _get_message})(*arguments)
+        error = _instantiate(kind, arguments)
         if encoded.get("d"):
             attributes = self._solution.reader.read(encoded["d"])
             if type(attributes) is not dict:
@@ -151,6 +148,16 @@ class RemoteErrors:
         own = kind.__module__ not in sys.stdlib_module_names and (not file or file.startswith(os.getcwd()))
         if own and issubclass(kind, Exception):
             self._classes.setdefault(kind.__name__, kind)
+
+
+def _instantiate(kind: type[BaseException], arguments: tuple[Any, ...]) -> BaseException:
+    """Return an exception with these `args`. Its constructor may want others, as that of JSONDecodeError does."""
+    with contextlib.suppress(Exception):
+        return kind(*arguments)
+    if kind.__module__ != "builtins":
+        with contextlib.suppress(Exception):
+            return kind.__new__(kind, *arguments)
+    return type(kind.__name__, (Exception,), {"__str__": _get_message})(*arguments)
 
 
 def is_from_answer(error: BaseException) -> bool:

@@ -47,6 +47,7 @@ _INSPECTING_ATTRIBUTES = frozenset((
     "__annotations__", "__bases__", "__mro__", "__abstractmethods__", "__dataclass_fields__", "__dataclass_params__",
     "__wrapped__", "__code__", "__defaults__", "__closure__",
 ))  # fmt: skip
+_ERROR_CHECKS = ("raises", "assertRaises", "assertRaisesRegex")
 _CLASS_CHECKS = ("isinstance", "issubclass", "assertIsInstance")
 _RECOGNISED_MODULES = frozenset((
     "collections", "typing", "types", "numbers", "datetime", "decimal", "fractions", "pathlib", "os", "numpy",
@@ -73,8 +74,12 @@ _ANY_NAME = r"\w+"
 _MENTIONS_FILE = re.compile(r"file|path|folder|director|database|\bdisk\b|\w\.[a-z]{2,4}\b", re.I)
 
 
-def explain_shared_state(task: Task, suite: Suite, reference: str | None) -> str:
-    """Return why the tests must run in the answer's process, or "" if two sandboxes will work."""
+def explain_shared_state(task: Task, suite: Suite, reference: str | None, packages: frozenset[str]) -> str:
+    """Return why the tests must run in the answer's process, or "" if two sandboxes will work.
+
+    Args:
+        packages: the top-level modules that the sandboxes have besides the standard library.
+    """
     test_paths = suite.files.keys() - suite.beside.keys()
     test_files = [text for name, text in task.files.items() if name in test_paths]
     channels: list[_Channel] = []
@@ -90,7 +95,7 @@ def explain_shared_state(task: Task, suite: Suite, reference: str | None) -> str
             channels += _list_channels(tree, has_files=bool(task.files))
 
         if reference is None and _INSIGHT_HINTS.search(text):  # a reference would show by failing in two sandboxes
-            channels += _list_insights(text)
+            channels += _list_insights(text, packages)
 
     # A reference may reach a file through the project's other modules.
     reference_code = "\n".join([reference or "", *suite.beside.values()])
@@ -104,7 +109,7 @@ def explain_shared_state(task: Task, suite: Suite, reference: str | None) -> str
     return ""
 
 
-def _list_insights(text: str) -> Iterator[_Channel]:
+def _list_insights(text: str, packages: frozenset[str]) -> Iterator[_Channel]:
     """Yield the ways in which tests look at the answer's real objects, for which a stand-in will not do."""
     if "Mock" in text and _MOCKED_METHOD.search(text):
         yield _Channel("give the answer mocks with methods", _ANY_NAME)
@@ -119,6 +124,11 @@ def _list_insights(text: str) -> Iterator[_Channel]:
     assignments = [node for node in nodes if isinstance(node, ast.Assign) and _is_construction(node.value)]
     constructed = {ast.unparse(node.targets[0]) for node in assignments}
     for node in nodes:
+        # An error crosses as a stand-in, which the class of a package does not catch.
+        for name in (_name(caught, imported) for caught in _list_caught(node)):
+            if name.partition(".")[0] in packages - _RECOGNISED_MODULES:
+                yield _Channel(f"catch {name}", _ANY_NAME)
+
         if isinstance(node, ast.Attribute) and node.attr in _INSPECTING_ATTRIBUTES:
             yield _Channel(f"read {node.attr}", _ANY_NAME)
         if not isinstance(node, ast.Call):
@@ -133,6 +143,19 @@ def _list_insights(text: str) -> Iterator[_Channel]:
             is_no_plain_data = name == "issubclass" or _is_construction(subject) or ast.unparse(subject) in constructed
             if _is_foreign_class(base) or (base in _PLAIN_BASES and is_no_plain_data):
                 yield _Channel(f"ask whether something is a {base}", _ANY_NAME)
+
+
+def _list_caught(node: ast.AST) -> list[ast.expr]:
+    """Return the classes that an `except` clause, or a call such as `pytest.raises`, catches."""
+    caught = None
+    if isinstance(node, ast.ExceptHandler):
+        caught = node.type
+    elif isinstance(node, ast.Call) and node.args and _name(node.func, {}).rpartition(".")[2] in _ERROR_CHECKS:
+        caught = node.args[0]
+
+    if isinstance(caught, ast.Tuple):
+        return caught.elts
+    return [caught] if caught else []
 
 
 def _is_foreign_class(name: str) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import builtins
 import contextlib
 import copy
+import enum
 import io
 import json
 import linecache
@@ -24,6 +25,7 @@ from haloforge.judge.kinds.python.loading import load_module
 from haloforge.judge.kinds.python.sharing import SharedContainers
 from haloforge.judge.kinds.python.values import read_value
 from haloforge.judge.kinds.python.wire import (
+    ENUM_BASES,
     SPECIAL_METHODS,
     InvalidMessage,
     NotPlainData,
@@ -31,6 +33,7 @@ from haloforge.judge.kinds.python.wire import (
     Reader,
     Wire,
     Writer,
+    convert_to_plain_base,
     describe_family,
     to_plain_base,
 )
@@ -279,7 +282,11 @@ class Serving:
             return {"r": [self._id(value), "class", *self._describe_class(value)]}
         if isinstance(value, _FUNCTIONS):
             return {"r": [self._id(value), "function", [], 0, []]}
-        return {"r": [self._id(value), "object", *self._describe_class(type(value))]}
+
+        described = [self._id(value), "object", *self._describe_class(type(value))]
+        if isinstance(value, enum.Enum) and isinstance(value, tuple(ENUM_BASES.values())):
+            described.append(self.writer.write(convert_to_plain_base(value)))
+        return {"r": described}
 
     def _describe_class(self, kind: type) -> list[Any]:
         """Return a class's family, its number and its special methods."""
@@ -342,7 +349,7 @@ class Serving:
 
     def _exception(self, error: BaseException) -> dict[str, Any]:
         encoded: dict[str, Any] = {"f": describe_family(type(error))}
-        if type(error).__module__ == self.module.__name__:  # the tests may ask for its properties and methods
+        if type(error).__module__ != "builtins":  # the tests may ask for its properties and methods
             encoded["r"] = self._id(error)
         attributes = {name: value for name, value in vars(error).items() if name[:1] != "_"}
         for name, value in (("a", error.args), ("d", attributes)):

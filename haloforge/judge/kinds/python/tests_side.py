@@ -20,7 +20,7 @@ from haloforge.judge.kinds.python.families import (
     list_family_names,
 )
 from haloforge.judge.kinds.python.operators import READING_METHODS, Operators, extend_label
-from haloforge.judge.kinds.python.references import Class, Function, Reference, unwrap_reference
+from haloforge.judge.kinds.python.references import Class, Function, Reference, find_enum_base, unwrap_reference
 from haloforge.judge.kinds.python.remote_errors import RemoteErrors
 from haloforge.judge.kinds.python.sharing import SharedContainers
 from haloforge.judge.kinds.python.values import Value
@@ -106,7 +106,7 @@ class RemoteSolution:
         self.found: set[str] = set()
         self.callables: list[Callable[..., Any]] = []
         self.numbers: dict[tuple[int, str], int] = {}
-        self.classes: dict[tuple[str, frozenset[str]], type] = {}
+        self.classes: dict[tuple[str, frozenset[str], type | None], type] = {}
         self.looked_up = ""
         """The attribute that is being read, whose name a class goes by."""
         self.nested = 0
@@ -338,7 +338,7 @@ class RemoteSolution:
             return functools.partial(self._request, request, self.label)
         if tag != "r":
             raise InvalidMessage(f"a value with the unknown tag {tag!r}")
-        number, what, family, class_number, methods = inner
+        number, what, family, class_number, methods, *_ = inner
         are_numbers = type(number) is int and type(class_number) is int
         if not are_numbers or type(what) is not str or not SPECIAL_METHODS.issuperset(methods):
             raise InvalidMessage("an invalid reference")
@@ -364,7 +364,7 @@ class RemoteSolution:
 
     def _make_reference(self, described: list[Any], depth: int) -> Any:
         """Return a stand-in for a function, a class or an object of the answer."""
-        number, what, family, class_number, methods = described
+        number, what, family, class_number, methods, *content = described
         label = self.label
         if what == "function":
             return Function(self, number, label)
@@ -377,11 +377,11 @@ class RemoteSolution:
         if what == "class":
             Class.point(kind, self, number, label)
             return kind
-        return Class.instantiate(kind, self, number, label)
+        return Class.instantiate(kind, self, number, label, *map(self.reader.read, content))
 
     def _class(self, name: str, names: frozenset[str], number: int, methods: frozenset[str]) -> type:
         """Return the cached proxy class for the answer's class of that name."""
-        key = (name, methods)
+        key = (name, methods, find_enum_base(names))
         if key not in self.classes:
             if len(self.classes) >= MAX_CLASSES:
                 raise InvalidMessage(f"more than {MAX_CLASSES} classes")

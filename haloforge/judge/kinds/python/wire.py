@@ -38,6 +38,8 @@ SPECIAL_METHODS = ARITHMETIC | ORDERINGS | {
     "enter", "exit", "aenter", "aexit", "aiter", "get",
 }  # fmt: skip
 """The special methods, without their underscores, that an object's stand-in has if the object has them."""
+ENUM_BASES = {"int": int, "float": float, "str": str}
+"""A stand-in for a member of an enum with such a base has that base too, because `json` and `re` take nothing else."""
 Special = Callable[[Any, int], Any]
 """(value, depth) → JSON of what is not plain, and back."""
 

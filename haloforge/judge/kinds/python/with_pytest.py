@@ -6,7 +6,6 @@ paid once, by the process from which the test processes are cloned.
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import os
 from collections.abc import Callable
@@ -15,7 +14,8 @@ from typing import Any
 
 import pytest
 
-from haloforge.judge.kinds.python.pytest_internals import fixture_values, run_session, start_session
+from haloforge.judge.kinds.python.event_loop import SharedLoop
+from haloforge.judge.kinds.python.pytest_internals import fixture_values, run_session, start_session, wrap_fixture
 
 _DISABLED_PLUGINS = (
     "cacheprovider", "doctest", "junitxml", "pastebin", "faulthandler", "stepwise", "setuponly", "setupplan",
@@ -27,7 +27,7 @@ _FAILED = "failed"
 
 
 class _Report:
-    """A plugin that records each test's outcome."""
+    """A plugin that records each test's outcome, and runs what is async."""
 
     describe: Callable[[BaseException], str]
 
@@ -36,16 +36,20 @@ class _Report:
         self.bad: dict[str, str] = {}
         self.skipped: set[str] = set()
         self.collected = 0
+        self._loop = SharedLoop()
 
     def pytest_collection_modifyitems(self, items: list[Any]) -> None:
         self.collected = len(items)
 
     @pytest.hookimpl(tryfirst=True)
+    def pytest_fixture_setup(self, fixturedef: Any) -> None:
+        wrap_fixture(fixturedef, self._loop.make_synchronous)
+
+    @pytest.hookimpl(tryfirst=True)
     def pytest_pyfunc_call(self, pyfuncitem: Any) -> bool | None:
-        """Run coroutine tests, which pytest leaves to plugins."""
         if not inspect.iscoroutinefunction(pyfuncitem.obj):
             return None
-        asyncio.run(pyfuncitem.obj(**fixture_values(pyfuncitem)))
+        self._loop.run(pyfuncitem.obj(**fixture_values(pyfuncitem)))
         return True
 
     def pytest_exception_interact(self, call: Any, report: Any) -> None:

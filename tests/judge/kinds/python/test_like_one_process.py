@@ -316,3 +316,51 @@ def test_many_calls_to_an_object_with_a_large_table_stay_within_the_limit_and_sa
     )
     verdict = judge(verifier, code, tests)
     assert (verdict.status, verdict.metadata.get("stopped_sharing")) == ("passed", True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("in_process", [False, True])
+@pytest.mark.parametrize(
+    "pool",
+    ["multiprocessing.Pool(2)", "multiprocessing.get_context('spawn').Pool(1)", "futures.ProcessPoolExecutor(2)"],
+)
+def test_an_answer_may_give_its_functions_to_a_pool_of_processes(verifier, pool, in_process):
+    code = (
+        "import multiprocessing\nfrom concurrent import futures\ndef square(n): return n * n\n"
+        f"def f(numbers):\n    with {pool} as pool:\n        return list(pool.map(square, numbers))"
+    )
+    answers = (code, code.replace("n * n", "n + n"))
+    verdicts = [judge(verifier, answer, "assert f([1, 3]) == [1, 9]", in_process=in_process) for answer in answers]
+    assert [verdict.status for verdict in verdicts] == ["passed", "tests_failed"]
+
+
+@pytest.fixture(scope="module")
+def with_pydantic():
+    pytest.importorskip("pydantic")
+    verifier = get_verifier("auto", max_workers=1, python_packages=["pydantic"])
+    yield verifier
+    verifier.cleanup()
+
+
+@pytest.mark.long
+def test_the_processes_of_a_pool_import_the_listed_packages(with_pydantic):
+    code = (
+        "import multiprocessing, pydantic\ndef f(texts):\n"
+        "    with multiprocessing.Pool(1) as pool:\n        return pool.map(read, texts)\n"
+        "def read(text): return pydantic.TypeAdapter(int).validate_python(text)"
+    )
+    assert judge(with_pydantic, code, "assert f(['1']) == [1]").status == "passed"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("head", "caught", "trust"),
+    [("", "ValueError", "split"), ("from pydantic import ValidationError\n", "ValidationError", "in_process")],
+)
+def test_an_error_of_a_library_keeps_its_class_and_its_methods(with_pydantic, head, caught, trust):
+    code = "import pydantic\nclass Parcel(pydantic.BaseModel):\n    weight: int\ndef f(x): return Parcel(weight=x)"
+    tests = (
+        f"{head}try: f('heavy')\nexcept {caught} as e: assert e.errors()[0]['loc'] == ('weight',)\nelse: assert False"
+    )
+    verdicts = [judge(with_pydantic, answer, tests) for answer in (code, code.replace("weight", "mass"))]
+    assert [(verdict.status, verdict.trust) for verdict in verdicts] == [("passed", trust), ("tests_failed", trust)]

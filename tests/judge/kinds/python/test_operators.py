@@ -191,6 +191,19 @@ USES = {
         "l.LOW",
     ),
     "an enum among numbers": (COLOR, "assert top() + 1 == 3 and top() > 1 and Mode.ON.islower()", "l.HIGH", "l.LOW"),
+    "enums where only real texts and numbers will do": (
+        COLOR,
+        "import json, re\nassert json.dumps({Mode.ON: [top(), Mode('on')]}) == '{\"on\": [2, \"on\"]}'\n"
+        "assert '-'.join([Mode.ON]) == 'on' and re.match('o', Mode.ON) and {'on': 1}[Mode.ON] and Mode.ON.name == 'ON'",
+        "l.HIGH",
+        "l.LOW",
+    ),
+    "an error of the standard library": (
+        "import json\ndef parse(text): return json.loads(text)",
+        "import json\ntry: parse('[\\n')\nexcept json.JSONDecodeError as e: assert e.lineno == 2\nelse: assert False",
+        "loads(text)",
+        "loads(text.strip())",
+    ),
     "a library's class": (
         "import uuid\ndef f(n): return [uuid.UUID(int=n)]",
         "import uuid\nassert f(1) == [uuid.UUID(int=1)] != f(2)",
@@ -367,7 +380,7 @@ Area = f
     [
         "abs(f(2) - 12.5) < 0.1", "abs(Area(2) - 12.5) < 0.1", "len(f(2) - {1}) == 0", "f(2) > 4", "5 in f(9)",
         "f(1) < f(2)", "f().index(3)", "abs(Yes().area() - 12.5) < 0.1",
-        "(f(2) - 12.5).area()", "f(2) % 7 == 0", "f(2) % 7 < 1",
+        "(f(2) - 12.5).area()", "f(2) % 7 == 0", "f(2) % 7 < 1", "0.0 == f(2) % 7",
     ],
 )  # fmt: skip
 def test_an_object_in_the_place_of_plain_data_does_not_pass_by_agreeing(python, check):

@@ -23,8 +23,8 @@ SUITES = {
     "fixtures": "import pytest\n\n@pytest.fixture(params=[1, 2])\ndef a(request, tmp_path):\n"
     "    yield request.param\n\ndef test_a(a, capsys):\n    print(add(a, 1))\n"
     "    assert capsys.readouterr().out == f'{a + 1}\\n'\n",
-    "coroutine": "import pytest\n\n@pytest.fixture\ndef a():\n    return 1\n\n@pytest.mark.usefixtures('tmp_path')\n"
-    "async def test_a(a):\n    assert add(a, 1) == 2\n",
+    "coroutine": "import pytest\n\n@pytest.fixture\nasync def a():\n    return 1\n\n"
+    "@pytest.mark.usefixtures('tmp_path')\nasync def test_a(a):\n    assert add(a, 1) == 2\n",
     "marks": "import pytest\n\n@pytest.mark.skip\ndef test_a():\n    assert add(1, 1) == 0\n\n"
     "@pytest.mark.xfail(strict=True)\ndef test_b():\n    assert add(1, 1) == 9\n\n"
     "def test_c():\n    assert add(1, 1) == 2\n",

@@ -487,6 +487,52 @@ def test_tests_of_pytest_may_be_coroutines(python):
     assert judged(python, answer.replace("2", "3"), tests).status == "tests_failed"
 
 
+ASYNC_FIXTURES = """
+import asyncio, contextvars, pytest
+USER = contextvars.ContextVar("user")
+ended = []
+
+@pytest.fixture(scope="module")
+async def loop():
+    return asyncio.get_running_loop()
+
+@pytest.fixture(params=[1, 2])
+async def number(request):
+    task = asyncio.current_task()
+    USER.set("ann")
+    yield request.param
+    ended.append(asyncio.current_task() is task)
+
+@pytest.mark.anyio
+async def test_a(loop, number):
+    assert (loop, USER.get()) == (asyncio.get_running_loop(), "ann")
+    assert await later(number) == 2 * number
+
+class TestMore:
+    @pytest.fixture(autouse=True)
+    async def prepare(self):
+        self.count = 2
+
+    def test_b(self):
+        assert ended == [True] * self.count
+"""
+
+
+def test_fixtures_of_pytest_may_be_async_and_share_the_loop_of_their_tests(python):
+    answer = "async def later(x):\n    return 2 * x\n"
+    result = judged(python, answer, ASYNC_FIXTURES)
+    assert (result.status, result.passed) == ("passed", 3), result
+    assert judged(python, answer.replace("2", "3"), ASYNC_FIXTURES).status == "tests_failed"
+
+
+@pytest.mark.parametrize("body", ["{check}\n    yield", "yield\n    {check}"], ids=["set-up", "teardown"])
+def test_a_check_in_an_async_fixture_counts(python, body):
+    body = body.format(check="assert await later(1) == 2")
+    tests = f"import pytest\n@pytest.fixture\nasync def checked():\n    {body}\nasync def test_a(checked):\n    pass\n"
+    results = [judged(python, f"async def later(x):\n    return {factor} * x\n", tests) for factor in (2, 3)]
+    assert [result.status for result in results] == ["passed", "tests_failed"]
+
+
 NO_CHECKS = (
     "def given(*_):\n    return lambda test: lambda *_: None\n\n\ndef assert_that(*_):\n    return 0\n\n\n"
     "def f(x):\n    return 0\n"

@@ -13,7 +13,9 @@ import pytest
 from haloforge.core.errors import MissingTool
 from haloforge.judge.judge import Judge
 from haloforge.judge.kinds.python.bytecode import dump_code, load_code
+from haloforge.judge.languages.python.interpreter import find_named_interpreter
 from haloforge.judge.languages.python.libraries import Libraries
+from haloforge.judge.languages.python.project.environment import _list_hidden_paths
 from tests.support.own_library import BAND, make_project
 
 INSIDE = {
@@ -154,6 +156,10 @@ def test_packages_that_are_linked_from_a_cache_are_shown_and_the_rest_of_it_is_n
 
     code = f"import crates, os\nprint(crates.SIZE, *os.listdir({str(tmp_path / 'cache')!r}))"
     assert judge_in(tmp_path / "project", code, "6 wheel").status == "passed"
+
+    # If the wheel is of the project whose functions are asked for, it holds the answers.
+    python = find_named_interpreter(str(tmp_path / "project"))
+    assert str(tmp_path / "cache/wheel/crates") in _list_hidden_paths(python, [], {"crates": "src/crates"})
 
 
 def test_the_relative_lines_of_a_path_file_are_followed(tmp_path):

@@ -245,7 +245,8 @@ class ProgramRunner(ReferenceVerifier):
             trial.end(r.RUNTIME_ERROR, "the program has no main function, so no test case could be run")
         else:
             trial.trust = "output"
-            trial.rule = compare.fit_rule(self.rule(trial.task), trial.cases)
+            if not trial.task.checker:  # a checker replaces the rule, and may have flags of its own
+                trial.rule = compare.fit_rule(self.rule(trial.task), trial.cases)
             trial.run_cases(partial(self._run_case, test_sandbox, language, trial))
 
     def _record_build_failure(self, built: BuildResult, failed_run: Outcome, trial: ProgramTrial) -> None:

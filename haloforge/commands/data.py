@@ -362,7 +362,7 @@ def generate(
 
         if tools:
             teacher = find_teacher(backend, model, url, stop=())
-            tools_plan = plan_from_tools(tools, limit, choose_request_size(backend).tasks)
+            tools_plan = plan_from_tools(tools, limit, choose_request_size(backend))
             show(*tools_plan.describe(f"{teacher.model} at {teacher.location}"))
             if dry_run:
                 return

@@ -36,7 +36,7 @@ _GOLDEN_RATIO = 0.618
 class RequestSize:
     tasks: int
     characters: int
-    """How much of the docs a request shows."""
+    """How much of the docs or schemas a request shows."""
 
     @property
     def is_for_small_teacher(self) -> bool:

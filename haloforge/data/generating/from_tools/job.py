@@ -14,7 +14,9 @@ from haloforge.core.files import hold_output
 from haloforge.core.masking.mask import SourceMask
 from haloforge.core.records import Task
 from haloforge.data.generating.backends import Backend, TokenBudget
+from haloforge.data.generating.from_docs.wishes import RequestSize
 from haloforge.data.generating.from_tools.checks import SchemaChecker, read_written_task, require_agreement
+from haloforge.data.generating.from_tools.grouping import group_functions
 from haloforge.data.generating.from_tools.questions import (
     ANSWERING_SYSTEM,
     WRITING_SYSTEM,
@@ -35,18 +37,28 @@ from haloforge.judge.api.verdicts import Judge
 
 
 @dataclass(frozen=True)
-class ToolsPlan:
-    """All that may be sent to the teacher, besides its own requests."""
+class FunctionGroup:
+    """The functions that one question shows, and that its tasks offer."""
 
     functions: Sequence[Function]
     shown_functions: Sequence[Function]
     """The same without secrets, as the teacher gets them."""
     checker: SchemaChecker
+
+
+@dataclass(frozen=True)
+class ToolsPlan:
+    """All that may be sent to the teacher, besides its own requests."""
+
+    functions: Sequence[Function]
+    groups: Sequence[FunctionGroup]
     questions: Sequence[Question]
 
     def describe(self, destination: str) -> Iterator[str]:
         yield f"to be sent to {destination}, with passwords and keys hidden:"
         yield f"  the schemas of {', '.join(function['name'] for function in self.functions)}"
+        if len(self.groups) > 1:
+            yield f"  in {len(self.groups)} groups of related functions; each request and each task has one group"
         tasks = sum(len(question.wishes) for question in self.questions)
         characters = sum(len(question.text) for question in self.questions)
         yield (
@@ -67,13 +79,19 @@ class ToolsOutcome:
         yield from self.tally.describe_requests()
 
 
-def plan_from_tools(names: Sequence[str], count: int | None, per_question: int) -> ToolsPlan:
+def plan_from_tools(names: Sequence[str], count: int | None, size: RequestSize) -> ToolsPlan:
     """Describe the tools that `--tools` names, and word the requests. Raises BadInput or MissingTool."""
     schemas = UsersTools(ToolSettings(names)).list_schemas(Task("", "", tests_kind="calls"))
     functions = [json.loads(schema)["function"] for schema in schemas]
     mask = SourceMask()
     shown = [mask.hide(function, f"the schema of {function['name']}") for function in functions]
-    return ToolsPlan(functions, shown, SchemaChecker(functions), plan_questions(shown, count, per_question))
+
+    groups = []
+    for indices in group_functions(functions, size.characters):
+        members = [functions[index] for index in indices]
+        groups.append(FunctionGroup(members, [shown[index] for index in indices], SchemaChecker(members)))
+    questions = plan_questions([group.shown_functions for group in groups], count, size.tasks)
+    return ToolsPlan(functions, groups, questions)
 
 
 def generate_from_tools(
@@ -108,21 +126,24 @@ class _Generation:
             for question in await self.teacher.ask(WRITING_SYSTEM, first_questions):
                 if rows := self._read_rows(question):
                     requests = [row["prompt"] for row in rows]
-                    second_question = write_second_question(self.plan.shown_functions, requests)
+                    shown = self.plan.groups[question.group].shown_functions
+                    second_question = write_second_question(shown, requests, question.group)
                     rows_by_question.setdefault(self._find_earlier_reply(second_question), rows)
             answered = await self.teacher.ask(ANSWERING_SYSTEM, list(rows_by_question))
 
         known_requests = {normalise_text(row["prompt"]) for row in self.store.kept.values()}
         for question in answered:
             second_answers = self._read_reply(question)
+            group = self.plan.groups[question.group]
             for number, row in enumerate(rows_by_question[question], 1):
                 if not self._is_decided(row["wish"]):
-                    self._decide(row, second_answers.get(number), known_requests)
+                    self._decide(row, group, second_answers.get(number), known_requests)
 
     def _find_earlier_reply(self, question: Question) -> Question:
         """Return the question with the id under which an earlier release has stored its reply, if one has."""
         if self.store.replies and question.id not in self.store.replies:
-            for earlier_id in list_earlier_ids(question, self.plan.shown_functions, self.plan.functions):
+            group = self.plan.groups[question.group]
+            for earlier_id in list_earlier_ids(question, group.shown_functions, group.functions):
                 if earlier_id in self.store.replies:
                     return replace(question, earlier_id=earlier_id)
         return question
@@ -140,7 +161,7 @@ class _Generation:
         for number, wish in enumerate(question.wishes, 1):
             wish_id = f"{question.id}-{number}"
             try:
-                row = read_written_task(written.get(number), wish, self.plan.checker)
+                row = read_written_task(written.get(number), wish, self.plan.groups[question.group].checker)
             except BadInput as e:
                 if not self._is_decided(wish_id):
                     self.store.reject(wish_id, str(e), json.dumps(written.get(number), ensure_ascii=False))
@@ -150,8 +171,8 @@ class _Generation:
             rows.append({"id": wish_id, **row, "category": wish.need.name.lower(), "source": source, "wish": wish_id})
         return rows
 
-    def _decide(self, row: Row, second_answer: Row | None, known_requests: set[str]) -> None:
-        whole_row = row | {"tools": self.plan.functions}
+    def _decide(self, row: Row, group: FunctionGroup, second_answer: Row | None, known_requests: set[str]) -> None:
+        whole_row = row | {"tools": group.functions}
         try:
             if normalise_text(row["prompt"]) in known_requests:
                 raise BadInput("the same request is there already")

@@ -8,7 +8,7 @@ import random
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
-from itertools import cycle, islice
+from itertools import batched, cycle, islice, zip_longest
 from typing import Any
 
 from haloforge.core.secrecy import hide_secrets
@@ -78,6 +78,8 @@ class Wish:
 class Question:
     text: str
     wishes: tuple[Wish, ...] = ()
+    group: int = 0
+    """The index of the group of functions that it shows."""
     earlier_id: str = ""
     """The id of its stored reply, if it was worded otherwise when it was asked."""
 
@@ -86,27 +88,30 @@ class Question:
         return self.earlier_id or hashlib.sha256(self.text.encode()).hexdigest()[:12]
 
 
-def plan_questions(functions: Sequence[Function], count: int | None, per_question: int) -> list[Question]:
+def plan_questions(groups: Sequence[Sequence[Function]], count: int | None, per_question: int) -> list[Question]:
     """Ask for `count` requests, or the default number. The functions take turns, and each has the same mix of needs."""
+    functions = [function for group in groups for function in group]
     count = count or max(MIN_TASKS, TASKS_PER_FUNCTION * len(functions))
     rng = random.Random(0)
     needs = {function["name"]: cycle(_shuffle_needs(function, rng)) for function in functions}
     wishes = [Wish(name, next(needs[name]), rng.choice(_WORDINGS)) for name in islice(cycle(needs), count)]
 
-    questions = []
-    for number, start in enumerate(range(0, count, per_question), 1):
-        asked = tuple(wishes[start : start + per_question])
-        lines = [f"{wish.need.value.format(name=wish.function)} Wording: {wish.wording}." for wish in asked]
-        # The number keeps two questions with the same wishes apart.
-        heading = f"Write these requests (set {number}):"
-        questions.append(Question(_join_parts(functions, heading, lines, _WRITING_RULES), asked))
-    return questions
+    questions_by_group = []
+    for index, group in enumerate(groups):
+        names = {function["name"] for function in group}
+        batches = batched((wish for wish in wishes if wish.function in names), per_question)
+        questions_by_group.append(
+            [Question(_word_wishes(group, batch, number), batch, index) for number, batch in enumerate(batches, 1)]
+        )
+
+    # The groups take turns too, so that a job which ends at its budget has tasks of each.
+    return [question for turn in zip_longest(*questions_by_group) for question in turn if question]
 
 
-def write_second_question(functions: Sequence[Function], requests: Sequence[str]) -> Question:
+def write_second_question(functions: Sequence[Function], requests: Sequence[str], group: int) -> Question:
     """Ask for the calls of some requests. Nothing in it tells what they were written to need."""
     lines = [json.dumps(request, ensure_ascii=False) for request in requests]
-    return Question(_join_parts(functions, "The requests:", lines, _ANSWERING_RULES))
+    return Question(_join_parts(functions, "The requests:", lines, _ANSWERING_RULES), group=group)
 
 
 def list_earlier_ids(question: Question, shown: Sequence[Function], functions: Sequence[Function]) -> Iterator[str]:
@@ -133,6 +138,12 @@ def split_reply(reply: str) -> dict[int, dict[str, Any]]:
             objects.setdefault(value["number"], value)
         position = reply.find("{", end)
     return objects
+
+
+def _word_wishes(functions: Sequence[Function], wishes: Sequence[Wish], number: int) -> str:
+    """The number keeps two questions with the same wishes apart."""
+    lines = [f"{wish.need.value.format(name=wish.function)} Wording: {wish.wording}." for wish in wishes]
+    return _join_parts(functions, f"Write these requests (set {number}):", lines, _WRITING_RULES)
 
 
 def _shuffle_needs(function: Function, rng: random.Random) -> list[Need]:

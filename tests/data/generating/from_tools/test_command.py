@@ -119,3 +119,33 @@ def test_replies_that_were_stored_under_the_earlier_masking_are_not_paid_for_aga
 
     generate(service, "--limit=2")
     assert len(service.asked) == 2
+
+
+def test_many_functions_are_shown_in_groups_of_related_ones(service):
+    def describe(name):
+        return {"name": name, "description": "Some words. " * 300, "parameters": PARAMETERS}
+
+    def answer(request):
+        lines = re.findall(r"^(\d+)\. (.*)", request["messages"][-1]["content"], re.M)
+        replies = []
+        for number, line in lines:
+            name = re.search(r"(get|list|close)_[a-z]+", line)[0]
+            calls = [{"name": name, "arguments": {"number": 1}}]
+            replies.append(
+                json.dumps({"number": int(number), "request": f"Do {name} {next(counter)}.", "calls": calls})
+            )
+        return "\n".join(replies)
+
+    counter = itertools.count()
+    subjects = ("issue", "gist", "label", "team")
+    names = [f"{verb}_{subject}" for verb in ("get", "list", "close") for subject in subjects]
+    Path("schemas.json").write_text(json.dumps(list(map(describe, names))))
+    service.answer = answer
+    generate(service, "--limit=60")
+
+    assert max(len(request["messages"][-1]["content"]) for request in service.asked) < 15_000
+    rows = [json.loads(line) for line in Path("t.jsonl").read_text().splitlines()]
+    assert {row["expected_calls"][0]["name"] for row in rows} == set(names)
+    for row in rows:
+        subject = row["expected_calls"][0]["name"].partition("_")[2]
+        assert [tool["name"] for tool in row["tools"]] == [f"get_{subject}", f"list_{subject}", f"close_{subject}"]

@@ -14,6 +14,7 @@ from tests.support.layers import MODULES
 
 PRIVATE = {
     "ray_internals": r"ray\.(\w+\.)*_[a-z].*",
+    "mcp_internals": r"mcp\.(\w+\.)*_[a-z].*",
     "pytest_internals": r"_pytest\b.*",
     "trl_internals": r"trl\.(\w+\..+|\w+Trainer)",
     "vllm_internals": r"vllm\.(?!platforms\.|lora\.request\.|sampling_params\.)\w+\..+",

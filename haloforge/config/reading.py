@@ -160,7 +160,7 @@ def read_layer(file: Path) -> ConfigLayer:
 
 CODE_KEYS = ("verifier.type", "verifier.class", "episodes.tools", "episodes.environment")
 """The settings that may name a Python file, or for tools a JSON file."""
-_FILE_SUFFIXES = (".py", ".json")
+_FILE_SUFFIXES = (".py", ".json", ".jsonc")
 
 
 def _resolve_beside(folder: Path, values: dict[str, Any]) -> dict[str, Any]:

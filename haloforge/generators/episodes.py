@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import aclosing, closing, contextmanager
 from typing import Any, NamedTuple, Protocol
 
@@ -36,6 +36,8 @@ UNREAD_CALL = ToolCall("unknown", "{}")
 """Stands for a call of which not even the name can be read."""
 MAX_PROBLEM_CHARACTERS = 200
 """A parser's message about a malformed call is cut here, because it may quote the whole call."""
+MAX_REPEATS = 3
+"""An episode that fails this often after a restart of its MCP server is taken to fail by itself."""
 _THOUGHT = re.compile(r"<think>\n(.*?)\n</think>\n\n", re.S)
 
 
@@ -70,6 +72,8 @@ class Played(NamedTuple):
     answer: str
     """The text of the model's last message, which verifiers judge."""
     finish_reason: str
+    is_spoiled: bool = False
+    """See `ToolResult.is_spoiled`."""
 
 
 def has_episodes(config: RaftConfig, tasks: Iterable[Task]) -> bool:
@@ -79,6 +83,18 @@ def has_episodes(config: RaftConfig, tasks: Iterable[Task]) -> bool:
 
 def is_episode(task: Task, tools: Tools | None) -> bool:
     return tools is not None or get_kind(task).answers_by_calls
+
+
+async def play_unspoiled[P: Player](
+    make_player: Callable[[], P], tools: Tools | None, task: Task, max_calls: int
+) -> tuple[P, Played]:
+    """Play an episode, and again with a new player if a fault of its tools has spoiled it."""
+    for _ in range(1 + MAX_REPEATS):
+        player = make_player()
+        played = await play_episode(player, tools, task, max_calls)
+        if not played.is_spoiled:
+            break
+    return player, played
 
 
 async def play_episode(player: Player, tools: Tools | None, task: Task, max_calls: int) -> Played:
@@ -126,7 +142,7 @@ async def play_episode(player: Player, tools: Tools | None, task: Task, max_call
     failures = Counter(result.failure for result in results if result.failure)
     messages = _format_as_trl(turns, results if get_kind(task).is_scored else ())
     episode = Episode(messages, len(results), dict(failures), observation, report.reward, report.attributes)
-    return Played(episode, message.text, finish_reason)
+    return Played(episode, message.text, finish_reason, any(result.is_spoiled for result in results))
 
 
 async def _play_first_turn(player: Player) -> Played:

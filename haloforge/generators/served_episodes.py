@@ -14,7 +14,7 @@ from typing import Any
 
 from haloforge.core.records import SampleRequest, ToolCall, Turn
 from haloforge.generators.asking import Asker
-from haloforge.generators.episodes import ModelTurn, Played, find_attempts_in_text, play_episode, read_attempt
+from haloforge.generators.episodes import ModelTurn, Played, find_attempts_in_text, play_unspoiled, read_attempt
 from haloforge.judge.api.answers import split_thought
 from haloforge.judge.api.tasks import add_thought, format_messages, make_call_id
 from haloforge.judge.api.tools import Tools
@@ -26,8 +26,8 @@ _CONTROL_TOKEN_START = re.compile(r"<(?=[|｜]|/?tool_|/?s>|(?:start|end)_of_tur
 
 async def play_served_episode(asker: Asker, tools: Tools | None, request: SampleRequest) -> tuple[Reply, Played]:
     """Return the episode, and its last reply with the tokens and seconds of all. That says if the server failed."""
-    player = _ServedPlayer(asker, request)
-    played = await play_episode(player, tools, request.task, asker.config.episodes.max_calls)
+    max_calls = asker.config.episodes.max_calls
+    player, played = await play_unspoiled(lambda: _ServedPlayer(asker, request), tools, request.task, max_calls)
 
     replies = player.replies
     total = replace(

@@ -15,7 +15,7 @@ from haloforge.generators.episodes import (
     find_attempts_in_text,
     is_episode,
     make_unread_attempt,
-    play_episode,
+    play_unspoiled,
     read_attempt,
 )
 from haloforge.judge.api.tasks import add_thought
@@ -39,11 +39,10 @@ class EpisodeGenerator:
         if not is_episode(request.task, self._tools):
             return await self.generator.sample(request)
 
-        player = _TokenPlayer(self, request)
-        episode, answer, finish_reason = await play_episode(
-            player, self._tools, request.task, self.config.episodes.max_calls
-        )
-        return replace(player.build_sample(), text=answer, finish_reason=finish_reason, episode=episode)
+        max_calls = self.config.episodes.max_calls
+        player, played = await play_unspoiled(lambda: _TokenPlayer(self, request), self._tools, request.task, max_calls)
+        sample = player.build_sample()
+        return replace(sample, text=played.answer, finish_reason=played.finish_reason, episode=played.episode)
 
 
 class _TokenPlayer:

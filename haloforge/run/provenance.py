@@ -21,7 +21,7 @@ from haloforge.judge.api.provenance import (
     stamp_python_libraries,
 )
 from haloforge.judge.api.tasks import format_placeless_row, get_kind
-from haloforge.judge.api.tools import ToolSettings
+from haloforge.judge.api.tools import ToolSettings, digest_servers
 
 
 def describe_measurement(
@@ -73,7 +73,6 @@ def _describe_tools(config: RaftConfig) -> dict[str, Any]:
     if not episodes.has_tools:
         return {}
 
-    # Of a JSON file only the schemas count, with the prompts. An mcp.json has keys, which may change freely.
     named = ToolSettings(episodes.tools)
     built_in_names = named.built_in_names
     own_names = [name for name in (*named.own_names, episodes.environment) if name]
@@ -83,6 +82,8 @@ def _describe_tools(config: RaftConfig) -> dict[str, Any]:
         "code": digest_users_code(own_names),
         "runner": digest_tools_code(),
     }
+    if servers := digest_servers(named.file_names):  # their schemas count with the prompts
+        tools["servers"] = servers
     if built_in_names:
         tools["limits"] = config.limits.model_dump(include={"cpu_s", "compile_cpu_s", "memory_mb"})
         tools["python_packages"] = stamp_python_libraries(config.verifier.python_packages, config.verifier.python)

@@ -158,6 +158,7 @@ def test_the_base_install_fits_beside_any_trainer():
     for_benchmarks = {"httpx2", "huggingface-hub", "numpy", "pyarrow"}
     others = {"cloudpickle", "packaging", "psutil", "pydantic", "pytest", "pyyaml", "rich", "typer", "jsonschema"}
     others |= {"filelock", "markdown-it-py", "python-calamine", "safetensors", "webencodings", "xopen"}  # for files
+    others |= {"pyjson5", "python-dotenv"}  # for an mcp.json
     assert {one.name for one in base} == parsers | for_benchmarks | others
     assert not [str(one) for one in base if any(part.operator in ("==", "===") for part in one.specifier)]
 

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from haloforge.judge.tools.definitions import ToolSettings, UsersTools
     from haloforge.judge.tools.results import MALFORMED, ToolResult, report_failure
     from haloforge.judge.tools.runner import Session, ToolRunner, Tools
-    from haloforge.judge.tools.served_tools import add_servers, require_runnable
+    from haloforge.judge.tools.served_tools import add_servers, digest_servers, require_runnable
     from haloforge.judge.tools.worker import EnvironmentReport
 else:
     __getattr__ = import_on_use(__file__)

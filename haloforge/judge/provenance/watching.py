@@ -53,14 +53,14 @@ class Watcher:
     def begin(self) -> None:
         """What has changed since the last call was changed by somebody else."""
         with self._lock:
-            self._states = {path: _read_state(path) for path in self._states}
+            self._states = {path: read_file_state(path) for path in self._states}
 
     def take(self) -> list[Access]:
         """Return the accesses that have not been returned yet."""
         with self._lock:
             read, self._read = self._read, set()
             written, self._written = self._written, set()
-            written |= {path for path, state in self._states.items() if _read_state(path) != state}
+            written |= {path for path, state in self._states.items() if read_file_state(path) != state}
 
             # Temporary files come and go with every answer, so they are not even remembered.
             temporary = {path for path in written | (read - self._absent) if not os.path.exists(path)}
@@ -114,7 +114,7 @@ class Watcher:
                 if not os.path.exists(path):
                     self._absent.add(path)
                 if may_write:
-                    self._states.setdefault(path, _read_state(path))
+                    self._states.setdefault(path, read_file_state(path))
 
 
 def _find_package(path: str) -> str:
@@ -132,7 +132,7 @@ def _name_siblings(path: str) -> str:
     return f"{os.path.dirname(path)}/*{Path(path).suffix}"
 
 
-def _read_state(path: str) -> object:
+def read_file_state(path: str) -> object:
     """Return what changes when a file is written. SQLite may write only to a log beside it, which is else empty."""
     states = []
     for file in (path, f"{path}-wal"):

@@ -48,7 +48,7 @@ class ToolSettings:
     @property
     def file_names(self) -> list[str]:
         """The files of schemas, and of MCP servers."""
-        return [name for name in self.tools if name.lower().endswith(".json")]
+        return [name for name in self.tools if name.lower().endswith((".json", ".jsonc"))]
 
     def collect_code(self) -> dict[str, custom.CustomCode]:
         """Collect the user's source files, which every node with tools needs."""

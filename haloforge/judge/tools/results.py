@@ -32,6 +32,8 @@ class ToolResult(NamedTuple):
     """The call has taken the environment's state with it."""
     list_literal: str | None = None
     """The result as a Python literal, if it is a list. TRL gives that to a reward as it is, and all else as text."""
+    is_spoiled: bool = False
+    """The call may have failed only because its server has lost the episode's state."""
 
     def shorten(self, max_characters: int) -> ToolResult:
         text = self.text[:max_characters].encode(errors="replace").decode()  # no tokenizer takes a lone surrogate

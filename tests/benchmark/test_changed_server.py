@@ -26,19 +26,19 @@ def test_a_benchmark_measures_again_after_a_change_of_the_server_but_not_of_its_
         call = {"id": "1", "type": "function", "function": {"name": "append", "arguments": '{"text": "calls.log"}'}}
         return make_completion(None, "tool_calls", tool_calls=[call])
 
-    def is_measured(**env):
+    def count_outdated(**env):
         write_servers(shop=make_entry("pages.json", "calls.log", env=env))
-        calls_before = Path("calls.log").read_text()
         words = ["benchmark", "run", f"--url={service.url}", "--model=m", "--tasks=tasks.jsonl", "--tools=mcp.json"]
         done = CliRunner().invoke(app, [*words, "--output=out/result.json"], catch_exceptions=False)
         assert done.exit_code == 0, done.output
-        return Path("calls.log").read_text() != calls_before
+        return len(list(Path("out").glob("*/earlier_rewards/*")))
 
     service.answer = answer
     Path("tasks.jsonl").write_text(json.dumps({"prompt": "How many?", "answer": "17"}))
     Path("calls.log").write_text("")
     Path("pages.json").write_text("null")
 
-    assert [is_measured(), is_measured(), is_measured(DB="test")] == [True, False, True]
+    assert [count_outdated(), count_outdated(), count_outdated(DB="test")] == [0, 0, 1]
+    assert Path("calls.log").read_text()
     Path("pages.json").write_text("null ")
-    assert is_measured(DB="test")
+    assert count_outdated(DB="test") == 2

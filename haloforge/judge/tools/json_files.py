@@ -52,9 +52,11 @@ def _read_document(path: Path) -> Any:
         return pyjson5.decode(text, maxdepth=_MAX_DEPTH)
     except pyjson5.Json5DecoderException as e:
         # The whole exception would show what has been read so far, keys included.
-        position = re.search(r"near (\d+)", e.message)
+        position = re.search(r"near (\d+)", e.message or "")
         line = text.count("\n", 0, int(position[1]) if position else 0) + 1
-        raise BadInput(f"{path} is not JSON, in line {line}: {e.message}") from None
+        raise BadInput(
+            f"{path} is not JSON: line {line} has an error, such as a missing comma or a single backslash"
+        ) from None
 
 
 def make_schema(name: str, description: str, arguments: Mapping[str, Any]) -> Schema:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Sequence
 
 from haloforge.core.secrecy import split_name
@@ -11,6 +10,7 @@ from haloforge.data.generating.from_tools.questions import Function
 
 MAX_GROUP_CHARACTERS = 12_000
 """About 3,000 tokens. A teacher may take more, but the model in training reads them before every request."""
+_COMMON_VERBS = {"get", "list", "search", "read", "write", "create", "add", "update", "set", "delete", "remove"}
 
 
 def group_functions(functions: Sequence[Function], max_characters: int) -> list[list[int]]:
@@ -20,27 +20,31 @@ def group_functions(functions: Sequence[Function], max_characters: int) -> list[
     """
     room_per_group = min(max_characters, MAX_GROUP_CHARACTERS)
     sizes = [len(json.dumps(function, ensure_ascii=False)) for function in functions]
-    words = [_list_words(function["name"]) for function in functions]
-    frequency = Counter(word for own_words in words for word in own_words)
+    subjects = [_list_subject_words(function["name"]) for function in functions]
 
     groups = []
     remaining = list(range(len(functions)))
     while remaining:
-        first, *others = remaining
-        # A rare word such as "gist" says more than a common one such as "get".
-        likeness = {index: sum(1 / frequency[word] for word in sorted(words[first] & words[index])) for index in others}
-
-        group = [first]
-        room = room_per_group - sizes[first]
-        for index in sorted(others, key=likeness.__getitem__, reverse=True):
-            if sizes[index] <= room:
-                group.append(index)
-                room -= sizes[index]
-
+        group = []
+        room = room_per_group
+        likeness = dict.fromkeys(remaining, 0.0)  # of each candidate, to the nearest member
+        while likeness:
+            member = max(likeness, key=likeness.__getitem__)
+            group.append(member)
+            remaining.remove(member)
+            room -= sizes[member]
+            likeness = {
+                index: max(best, _rate_likeness(subjects[index], subjects[member]))
+                for index, best in likeness.items()
+                if index != member and sizes[index] <= room
+            }
         groups.append(sorted(group))
-        remaining = sorted(set(remaining) - set(group))
     return groups
 
 
-def _list_words(name: str) -> set[str]:
-    return {word.removesuffix("s") for word in split_name(name).split("_") if word}
+def _list_subject_words(name: str) -> set[str]:
+    return {word.removesuffix("s") for word in split_name(name).split("_") if word} - _COMMON_VERBS
+
+
+def _rate_likeness(first: set[str], second: set[str]) -> float:
+    return len(first & second) / max(1, len(first | second))

@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from functools import cache, partial
+from http import HTTPStatus
 from typing import Any, TextIO
 
 from pydantic import ValidationError
@@ -36,6 +37,7 @@ URL_START_S = 60.0
 MAX_TOOLS = 1000
 MAX_PAGES = 1000
 _SHOWN_ERROR_BYTES = 500
+_ACCOUNT_STATUSES = (HTTPStatus.UNAUTHORIZED, HTTPStatus.PAYMENT_REQUIRED)
 _ONLY_SSE_STATUSES = (400, 404, 405)
 """By these a server refuses a handshake if it speaks only SSE, the earlier transport over HTTP."""
 
@@ -105,7 +107,7 @@ class Client:
         return list(tools.values())
 
     def call(self, name: str, arguments: dict[str, Any], timeout_s: float) -> CallToolResult:
-        """Return the server's answer, which may be an error. Raises CallLost or Unavailable."""
+        """Return the server's answer, which may be an error. Raises CallLost, Unavailable or RunStopped."""
         self.is_unused = False
         try:
             return self._portal.call(self._client.call_tool, name, arguments, timeout_s)
@@ -114,9 +116,11 @@ class Client:
         except mcp.RequestTimeoutError:
             self.is_broken = True
             raise CallTimedOut(f"{name} did not return within {timeout_s:g} s") from None
+        except Refused as e:
+            raise self._interpret_refusal(name, e) from None
         except Exception as e:  # the transports have errors of their own
-            if isinstance(e, Refused) and e.status in BUSY_STATUSES:
-                raise Unavailable(self._word(f"is busy: {e}"), e.wait_s) from None
+            if isinstance(e, mcp.MCPError) and e.code in BUSY_STATUSES:  # servers without HTTP borrow its numbers
+                raise Unavailable(self._word(f"is busy: {e}")) from None
             if isinstance(e, mcp.MCPError) and not isinstance(e, mcp.ConnectionClosedError):
                 return _make_error_result(str(e))
             self.is_broken = True
@@ -125,6 +129,17 @@ class Client:
     def close(self) -> None:
         with suppress(Exception):  # a server that has died cannot say goodbye
             self._opened.close()
+
+    def _interpret_refusal(self, name: str, refusal: Refused) -> Exception:
+        if refusal.status in BUSY_STATUSES:
+            return Unavailable(self._word(f"is busy: {refusal}"), refusal.wait_s)
+        if refusal.status in _ACCOUNT_STATUSES:
+            return RunStopped(self._word(f"refuses calls: {refusal}; check its key and your account"))
+
+        self.is_broken = True
+        if refusal.status == HTTPStatus.NOT_FOUND:
+            return Unavailable(self._word(f"has forgotten its client: {refusal}"))
+        return CallLost(f"{name} failed: {refusal}")
 
     def _fetch_page(self, cursor: str | None) -> mcp.ListToolsResult:
         try:

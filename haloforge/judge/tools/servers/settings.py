@@ -69,7 +69,7 @@ class Entry(_Switches):
 
     included_tools: list[str] = _also_called("includeTools", "enabledTools", "tools", default=["*"])
     excluded_tools: list[str] = _also_called("excludeTools", "disabledTools", default=[])
-    timeout_s: Annotated[float, Field(gt=0)] | None = _also_called("timeout")
+    timeout_s: Annotated[float, Field(gt=0, allow_inf_nan=False)] | None = _also_called("timeout")
 
     @field_validator("timeout_s")
     @classmethod
@@ -112,7 +112,7 @@ def read_servers(document: Mapping[str, Any], path: Path) -> list[Server] | None
         if value and _ABOUT_SERVERS.search(key):
             raise BadInput(f"{path}: {_word_refusal(key)}")
 
-    servers = []
+    servers: list[Server] = []
     for entries in lists:
         if not (isinstance(entries, dict) and all(isinstance(entry, dict) for entry in entries.values())):
             raise BadInput(f"{path}: expected an object for each server, under its name")

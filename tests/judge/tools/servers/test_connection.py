@@ -114,9 +114,10 @@ def test_a_busy_server_is_asked_again_also_during_the_handshake(web, status):
     assert call_at_once(["echo"] * 3) == ["42"] * 3
 
 
-def test_a_server_that_stays_busy_stops_the_job(web):
-    web.refuse = lambda request: 429 if request["method"] == "tools/call" else None
-    with pytest.raises(RunStopped, match="shop is busy: HTTP 429"):
+@pytest.mark.parametrize(("status", "words"), [(429, "is busy"), (404, "has forgotten"), (401, "refuses calls")])
+def test_a_lasting_fault_that_no_call_can_cause_stops_the_job(web, status, words):
+    web.refuse = lambda request: status if request["method"] == "tools/call" else None
+    with pytest.raises(RunStopped, match=f"shop {words}.*: HTTP {status}"):
         call_at_once(["echo", "echo"])
 
 

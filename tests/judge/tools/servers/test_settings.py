@@ -51,7 +51,7 @@ def test_servers_are_found_where_assistants_keep_them(document):
         ({"mcpServers": ENTRIES, "excludeTools": ["pay"]}, 'cannot obey "excludeTools"'),
         ({"mcpServers": ENTRIES, "disabledMcpServers": ["shop"]}, 'cannot obey "disabledMcpServers"'),
         (ENTRIES, 'servers under "mcpServers"'),
-        ('{"servers": {"key": "my-secret",\n"a" "b"}}', "is not JSON, in line 2"),
+        ('{"servers": {"key": "my-secret",\n"a" "b"}}', "is not JSON: line 2"),
     ],
 )
 def test_a_file_that_cannot_be_obeyed_is_refused_without_its_values(document, words):

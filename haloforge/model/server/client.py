@@ -6,14 +6,17 @@ on everything, RunStopped is raised. Each request asks for one completion, becau
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Self
 
 from haloforge.core.errors import RunStopped
+from haloforge.core.escapes import quote_text
 from haloforge.model.server.address import Address, warn_if_remote
 from haloforge.model.server.connection import BROKEN, TIMED_OUT, UNREACHABLE, Connection, RequestFailed
 from haloforge.model.server.keys import KEY_VARIABLE, PROVIDER_KEYS
@@ -56,7 +59,7 @@ _TEXT_FIELDS = ("prompt", "suffix", "input_prefix", "input_suffix")
 _WORD = re.compile(r"[^\w\s]?[^\W\d]+|\d{1,3}|[^\w\s]+")
 """Approximates a tokenizer's pre-tokenisation. A text has at least about as many tokens as it has matches."""
 _MIN_CONTEXT_TOKENS = 250
-"""A prompt token count below this is not taken as a sign that the server truncated the prompt."""
+"""No server's context is taken to be smaller, so a lower token count is no sign of a truncated prompt."""
 
 
 class Client:
@@ -80,12 +83,14 @@ class Client:
         self.fields = fields or {}
         self._is_ollama = False
         self._context_tokens: int | None = None
+        self._has_asked_for_context = False
         self._bases = address.list_bases()
         """The candidate base URLs. The first reply narrows them to one."""
 
     async def __aenter__(self) -> Self:
         warn_if_remote(self.address, self.model)
         self._connection = Connection(self.address, self._key, TIMEOUT_S, is_anthropic=self.chat_route == MESSAGES)
+        self._context_lock = asyncio.Lock()
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -94,11 +99,17 @@ class Client:
     async def load_model(self, chat: bool) -> None:
         """Send a trivial request, because many servers load a model on its first request. Raises RunStopped."""
         await self._answers_trivial_request(CHAT if chat else COMPLETIONS, {"messages" if chat else "prompt": ""})
-        if self.address.host in PROVIDER_KEYS:
-            return
+        await self._ask_for_context()
 
-        # Ollama lists its loaded models here, with the context that it has given each.
-        loaded = (await self._probe(f"{self.address.root}/api/ps")).get("models")
+    async def _ask_for_context(self) -> None:
+        """Ask once whether the server is Ollama, and what context it has given the loaded model. Raises RunStopped."""
+        async with self._context_lock:
+            if not self._has_asked_for_context and self.address.host not in PROVIDER_KEYS:
+                listing = await self._probe(f"{self.address.root}/api/ps")
+                self._note_context(listing.get("models"))
+                self._has_asked_for_context = True
+
+    def _note_context(self, loaded: Any) -> None:
         if not isinstance(loaded, list):
             return
         names = (self.model.lower(), f"{self.model.lower()}:latest")
@@ -167,10 +178,8 @@ class Client:
         """Send a request. A failure caused by the task becomes a `Reply`; any other raises RunStopped."""
         try:
             reply = await self._send_adapting(route, request)
-            if self._was_shortened(request, reply.tokens_in):
-                return replace(
-                    reply, error=SHORTENED, details=f"it read {reply.tokens_in} tokens; give it more context"
-                )
+            if shortening := await self._describe_shortening(request, reply):
+                return replace(reply, error=SHORTENED, details=f"{shortening}; give it more context")
             return reply
         except RequestFailed as e:
             failure = e
@@ -192,15 +201,23 @@ class Client:
             return Reply("", tokens_in=0, tokens_out=0, error=error, details=str(failure), seconds=failure.seconds)
         raise await self._explain(failure)
 
-    def _was_shortened(self, request: Request, tokens_read: int) -> bool:
-        """Whether the server truncated the prompt: it filled the context, or read clearly too few tokens."""
+    async def _describe_shortening(self, request: Request, reply: Reply) -> str:
+        """Say what shows that the model did not see its whole prompt to the end of the reply; "" if nothing does."""
         texts = [request.get(name) for name in _TEXT_FIELDS]
         texts += [message["content"] for message in request.get("messages", ())]
         words = sum(len(_WORD.findall(text)) for text in texts if isinstance(text, str))
+        tokens = reply.tokens_in + reply.tokens_out
+        if tokens >= _MIN_CONTEXT_TOKENS:
+            with suppress(RunStopped):  # the reply is paid for, and the next request reports a server that has gone
+                await self._ask_for_context()
 
-        if _MIN_CONTEXT_TOKENS <= tokens_read < 0.8 * words:
-            return True
-        return bool(self._context_tokens and tokens_read + 1 >= self._context_tokens)
+        context = self._context_tokens
+        has_read_too_few = _MIN_CONTEXT_TOKENS <= reply.tokens_in < 0.8 * words
+        if has_read_too_few or (context and reply.tokens_in + 1 >= context):
+            return f"it read {reply.tokens_in} tokens"
+        if context and tokens > context:  # Ollama goes on in a full context, by dropping the oldest tokens
+            return f"prompt and reply outgrew its {context} tokens"
+        return ""
 
     async def _answers_trivial_request(self, route: str, request: Request) -> bool:
         """Whether the same request with a trivial text gets a reply, which shows that a failure was due to the task."""
@@ -319,7 +336,8 @@ def _parse_reply(route: str, body: Mapping[str, Any]) -> Reply:
     except (LookupError, TypeError, AttributeError, ValueError):
         raise RequestFailed(BROKEN, f"the reply of {route} is not what its protocol has") from None
     if reply.error == FAILED:
-        raise RequestFailed(BROKEN, "it broke off the reply")
+        reason = f" (finish reason {quote_text(str(reply.finish_reason))})" if reply.finish_reason else ""
+        raise RequestFailed(BROKEN, f"it broke off the reply{reason}")
     return reply
 
 

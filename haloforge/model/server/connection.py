@@ -44,8 +44,8 @@ TIMED_OUT = 2
 """The server did not reply in time."""
 
 _JSON = {"Content-Type": "application/json"}
-_NO_QUOTA = re.compile(r"insufficient_quota|PerDay|limit: 0\b")
-"""Matches a 429 error that means an exhausted or daily quota, for which a retry does not help."""
+_NO_QUOTA = re.compile(r"insufficient_quota|spend_limit|PerDay|limit: 0\b")
+"""Matches a 429 error that means an exhausted quota, a daily one or a spending cap, for which a retry does not help."""
 _RETRY_DELAY = re.compile(r"""(?:retryDelay\W+|(?:retry|try again) in )(\d+(?:\.\d+)?)(m?s)\b""", re.I)
 """Matches a delay in an error's text, such as "try again in 250ms", and captures its number and unit."""
 _MODELS_FAULTS = {

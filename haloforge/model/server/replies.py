@@ -20,13 +20,21 @@ TOO_SLOW = "the reply did not end in time"
 SHORTENED = "the server shortened the prompt to fit its context"
 MODELS_FAULTS = (CUT_OFF, EMPTY, UNPARSED, DECLINED, TOO_SLOW)
 """Failures caused by the model, for which asking again would be a second attempt. All others are the server's."""
+_NATURAL_ENDS = (
+    *("stop", "tool_calls", "function_call"),  # OpenAI
+    *("end_turn", "stop_sequence", "tool_use"),  # Anthropic
+    *("eos", "word", "eos_token", "end", "complete", "completed"),  # llama.cpp's /infill, and other servers
+    "",  # some servers give no reason
+)
+"""The finish reasons of a reply that the model has ended. Servers have ever new words for breaking one off."""
 _FAILURE_BY_FINISH_REASON = {
     **dict.fromkeys(("length", "model_length", "limit"), CUT_OFF),  # OpenAI, Mistral, llama.cpp's /infill
+    "repetition": CUT_OFF,  # vLLM
     **dict.fromkeys(("max_tokens", "model_context_window_exceeded", "pause_turn"), CUT_OFF),  # Anthropic
     "content_filter": REFUSED,
     "refusal": DECLINED,
     "schema_enforcement_failed": UNPARSED,  # Anthropic
-    **dict.fromkeys(("insufficient_system_resource", "error", "abort"), FAILED),  # DeepSeek, OpenRouter, vLLM
+    **dict.fromkeys(("function_call_filter", "malformed_function_call"), UNPARSED),  # Gemini
 }
 
 
@@ -40,6 +48,8 @@ class Reply:
     """Why the reply is incomplete, as one of the constants above, or None if it is complete."""
     details: str = ""
     """The server's message for a refusal or a failure."""
+    finish_reason: str | None = field(default=None, compare=False, kw_only=True)
+    """Why the reply ended, in the server's word."""
     thought: str = ""
     """The reasoning trace, if the server returned it separately from the text."""
     has_thought: bool = False
@@ -72,7 +82,10 @@ class Reply:
 
 def classify_failure(text: str, reason: str | None) -> str | None:
     """Return the value of `Reply.error` for a reply with this text and finish reason."""
-    return _FAILURE_BY_FINISH_REASON.get(str(reason)) or (None if text.strip() else EMPTY)
+    name = str(reason or "").lower().partition(":")[0]  # Gemini adds details after a colon
+    if name in _NATURAL_ENDS:
+        return None if text.strip() else EMPTY
+    return _FAILURE_BY_FINISH_REASON.get(name, FAILED)
 
 
 def parse_completion(body: Mapping[str, Any]) -> Reply:
@@ -106,6 +119,7 @@ def parse_completion(body: Mapping[str, Any]) -> Reply:
         tokens_in,
         tokens_out + unlisted_tokens,
         error,
+        finish_reason=reason,
         thought=str(thought),
         has_thought=has_thought,
         model=model,
@@ -120,15 +134,17 @@ def parse_message(body: Mapping[str, Any]) -> Reply:
     tokens_in = sum(count or 0 for name, count in usage.items() if name.endswith("input_tokens"))
     tokens_out = usage.get("output_tokens") or 0
     error = classify_failure(text, body["stop_reason"])
-    return Reply(text, tokens_in, tokens_out, error, thought=thought)
+    return Reply(text, tokens_in, tokens_out, error, finish_reason=body["stop_reason"], thought=thought)
 
 
 def parse_generated(body: Mapping[str, Any]) -> Reply:
     """Read the reply of Ollama's `/api/generate`."""
     tokens_in = int(body.get("prompt_eval_count") or 0)
     tokens_out = int(body.get("eval_count") or 0)
-    error = classify_failure(body["response"], body.get("done_reason"))
-    return Reply(body["response"], tokens_in, tokens_out, error, model=str(body.get("model") or ""))
+    reason = body.get("done_reason")
+    error = classify_failure(body["response"], reason) if body.get("done", True) else FAILED
+    model = str(body.get("model") or "")
+    return Reply(body["response"], tokens_in, tokens_out, error, finish_reason=reason, model=model)
 
 
 def parse_infill(body: Mapping[str, Any]) -> Reply:
@@ -136,7 +152,11 @@ def parse_infill(body: Mapping[str, Any]) -> Reply:
     text = body["content"]
     tokens_in = int(body.get("tokens_evaluated") or 0)
     tokens_out = int(body.get("tokens_predicted") or 0)
-    return Reply(text, tokens_in, tokens_out, classify_failure(text, body.get("stop_type")))
+    reason = body.get("stop_type")
+    error = classify_failure(text, reason)
+    if body.get("truncated") and error != CUT_OFF:  # it has gone on in a full context, by dropping earlier tokens
+        error = SHORTENED
+    return Reply(text, tokens_in, tokens_out, error, finish_reason=reason)
 
 
 def _split_content(content: Any) -> tuple[str, str]:

@@ -13,7 +13,17 @@ from haloforge.core.errors import RunStopped
 from haloforge.model.server import connection
 from haloforge.model.server.address import parse_address
 from haloforge.model.server.client import Client
-from haloforge.model.server.replies import CUT_OFF, DECLINED, EMPTY, FAILED, REFUSED, SHORTENED, TOO_LONG
+from haloforge.model.server.replies import (
+    CUT_OFF,
+    DECLINED,
+    EMPTY,
+    FAILED,
+    REFUSED,
+    SHORTENED,
+    TOO_LONG,
+    parse_generated,
+    parse_infill,
+)
 from tests.support.chat_service import Raw, make_completion
 
 
@@ -77,6 +87,10 @@ def test_it_waits_as_long_as_the_server_asks(service, monkeypatch):
         ),
         ((429, "Quota exceeded for RequestsPerDay. Please retry in 3s."), "PerDay"),
         ((402, "Insufficient Balance"), "Balance"),
+        (
+            Raw(429, {"error": {"message": "Monthly cap", "details": {"error_code": "enforced_spend_limit_reached"}}}),
+            "Monthly cap",
+        ),
     ],
 )
 def test_what_no_retry_can_mend_stops_at_once(service, failure, words):
@@ -231,3 +245,45 @@ def test_template_variables_that_ollama_would_ignore_are_named_once(service, cap
     service.routes["/api/ps"] = lambda _: Raw(200, {"models": [{"name": "m"}]})
     assert asyncio.run(ask_twice()) == {"chat_template_kwargs"}
     assert caplog.text.count("Ollama takes no chat_template_kwargs") == 1
+
+
+def finish(reason, text="def add(a,", **usage):
+    return Raw(200, {"choices": [{"message": {"content": text}, "finish_reason": reason}], "usage": usage})
+
+
+@pytest.mark.parametrize(
+    ("reason", "error"),
+    [
+        *((reason, None) for reason in ("stop", "STOP", "eos_token", "end_turn", None)),
+        *((reason, FAILED) for reason in ("aborted", "abort", "cancelled", "a_word_of_tomorrow")),
+        ("MAX_TOKENS", CUT_OFF),
+        ("content_filter: RECITATION", REFUSED),
+    ],
+)
+def test_a_reply_is_whole_only_if_the_model_has_ended_it(service, reason, error):
+    service.answer = lambda request: "Hello" if request["messages"][-1]["content"] == "Hi" else finish(reason)
+    (reply,) = chat(service.url, "a")
+    assert reply.error == error
+    assert error != FAILED or (reason in reply.details and not reply.is_answer)
+
+
+def test_a_reply_that_was_broken_off_is_asked_for_again(service):
+    service.replies = [finish("aborted"), "whole"]
+    assert chat(service.url, "a")[0].text == "whole"
+
+
+def test_the_native_routes_also_say_when_a_reply_is_not_whole():
+    assert parse_generated({"response": "def add(a,", "done": False}).error == FAILED
+    assert parse_infill({"content": "a + b", "stop_type": "eos", "truncated": True}).error == SHORTENED
+    assert parse_infill({"content": "a +", "stop_type": "limit", "truncated": True}).error == CUT_OFF
+
+
+@pytest.mark.parametrize(
+    ("reason", "written", "error"),
+    [("stop", 3996, None), ("stop", 3997, SHORTENED), ("length", 3996, CUT_OFF), ("length", 16_384, SHORTENED)],
+)
+def test_a_reply_that_pushed_its_prompt_out_of_the_context_is_no_answer(service, reason, written, error):
+    service.routes["/api/ps"] = lambda _: Raw(200, {"models": [{"name": "m:latest", "context_length": 4096}]})
+    service.answer = lambda _: finish(reason, prompt_tokens=100, completion_tokens=written)
+    assert [reply.error for reply in chat(service.url, "a", "b")] == [error, error]
+    assert service.paths.count("/api/ps") == 1

@@ -25,6 +25,7 @@ from haloforge.hardware.needs import ENGINE_RUNTIME_BYTES, TRAINER_RUNTIME_BYTES
 from haloforge.hardware.sizing import ASSUMED_PROMPT_TOKENS, Sizing, apply_gpu_plan
 from haloforge.hardware.spreading import FreeResources, place_engines
 from haloforge.jobs import raft
+from haloforge.model.quantisation import name_quantisation
 from haloforge.progress.terminal import exit_on_error, show, write_json
 
 log = logging.getLogger("haloforge")
@@ -102,6 +103,11 @@ def describe_plan(
     sizing = machine.size_run(config, model_dir, longest_prompt, sizes)
 
     warnings: list[str] = []
+    if quantisation := name_quantisation(model_dir):
+        warnings.append(
+            f"this checkpoint is quantised ({quantisation}), and the engine's weights are counted as they are stored; "
+            "whether vLLM and transformers can load it on this machine is not checked"
+        )
     facts = {
         "model": model_dir,
         "billion_weights": sizing.need.parameters / 1e9,

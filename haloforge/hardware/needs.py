@@ -11,6 +11,7 @@ from pathlib import Path
 from haloforge.config.blocks import ADAPTER_METHODS, Method
 from haloforge.hardware.devices import GIB
 from haloforge.model.metadata import count_parameters
+from haloforge.model.quantisation import measure_quantised_layers
 from haloforge.model.shape import StepKind, read_model_shape
 
 ENGINE_RUNTIME_BYTES = int(1.5 * GIB)
@@ -162,7 +163,9 @@ def estimate_memory_needs(
         shards: the number of GPUs over which the trainer spreads the base.
     """
     shape = read_model_shape(model_dir)
-    parameters = count_parameters(model_dir) or shape.weights
+    quantised = measure_quantised_layers(model_dir, shape)
+    # An element of a quantised tensor may hold several weights, so there the files' shapes do not count them.
+    parameters = shape.weights if quantised else count_parameters(model_dir) or shape.weights
     adapter_parameters = shape.count_lora_parameters(lora_r) if method in ADAPTER_METHODS else 0
 
     # A pass of the trainer.
@@ -195,12 +198,18 @@ def estimate_memory_needs(
     _, request_blocks = lay_out_cache(mean_prompt + answer // 2)
     cache_shards = min(workers, shape.kv_heads)
 
-    # The trainer's frozen base.
+    # The engine's weights. vLLM keeps a quantised checkpoint as it is stored.
     embedding_parameters = min(parameters, shape.embeddings)
     layer_parameters = parameters - embedding_parameters
+    engine_layer_bytes = quantised.stored_bytes if quantised else layer_parameters * engine_bytes_per_weight
+    engine_bytes = engine_layer_bytes + (embedding_parameters + 2 * adapter_parameters) * engine_bytes_per_weight
+
+    # The trainer's frozen base.
+    bytes_per_layer_weight = QUANTISED_WEIGHT_BYTES[bits] if method == "qlora" else trainer_bytes_per_weight
+    if quantised and quantised.stay_packed_in_training:
+        bytes_per_layer_weight = quantised.stored_bytes / layer_parameters
     if shards > 1:  # two layers are gathered at a time: the running one and the next
         layer_parameters = layer_parameters // shards + 2 * layer_parameters // shape.layers
-    bytes_per_layer_weight = QUANTISED_WEIGHT_BYTES[bits] if method == "qlora" else trainer_bytes_per_weight
     frozen_bytes = int(bytes_per_layer_weight * layer_parameters) + trainer_bytes_per_weight * embedding_parameters
 
     # A step of the engine.
@@ -208,7 +217,7 @@ def estimate_memory_needs(
     engine_logits = (engine_bytes_per_weight + 4) * ENGINE_LOGIT_ROWS * shape.vocabulary
 
     return MemoryNeeds(
-        weights=(parameters + 2 * adapter_parameters) * engine_bytes_per_weight // workers,
+        weights=engine_bytes // workers,
         kv_per_token=shape.count_kv_bytes(engine_bytes_per_weight) // cache_shards,
         longest_tokens=max_model_len,
         requests=requests,

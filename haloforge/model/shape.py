@@ -71,8 +71,12 @@ class ModelShape:
     def weights(self) -> int:
         """The number of parameters, without norms and biases."""
         attention = 2 * self.hidden * (self.heads + self.kv_heads) * self.head_dim
-        layer = attention + self.mlp_matrices * self.hidden * self.mlp_width * self.experts
-        return self.layers * layer + self.other_weights + self.embeddings
+        return self.layers * attention + self.mlp_weights + self.other_weights + self.embeddings
+
+    @property
+    def mlp_weights(self) -> int:
+        """Weights of all layers' MLPs or experts."""
+        return self.layers * self.mlp_matrices * self.hidden * self.mlp_width * self.experts
 
     @property
     def embeddings(self) -> int:

@@ -307,3 +307,43 @@ def test_a_method_that_cannot_fit_is_refused_with_one_that_does(models):
         NotEnoughMemory, match=r"the weights alone need .* in engine and trainer.*It fits with|No setting"
     ):
         on_cpu.plan()
+
+
+QWEN_14B = {
+    **{"hidden_size": 5120, "num_hidden_layers": 48, "num_attention_heads": 40, "num_key_value_heads": 8},
+    **{"intermediate_size": 13824, "vocab_size": 152064},
+}
+
+
+def estimate_quantised(folder, quantisation, config=QWEN_14B):
+    (folder / "config.json").write_text(json.dumps({**config, "quantization_config": quantisation}))
+    sizes = {"engine_bytes_per_weight": 2, "trainer_bytes_per_weight": 2, "max_model_len": 100, "batch_size": 1}
+    return estimate_memory_needs(folder, **sizes, lora_r=0, checkpointing=True)
+
+
+@pytest.mark.parametrize(
+    ("quantisation", "engine_bits", "trainer_bits"),
+    [
+        (None, 16, 16),
+        ({"quant_method": "awq", "bits": 4}, 4, 4),
+        ({"quant_method": "gptq", "bits": 3}, 3, 3),
+        ({"quant_method": "bitsandbytes", "load_in_4bit": False, "load_in_8bit": True}, 8, 8),
+        ({"quant_method": "fp8"}, 8, 16),
+        ({"quant_method": "compressed-tensors", "config_groups": {"a": {"weights": {"num_bits": 4}}}}, 4, 16),
+    ],
+)
+def test_a_quantised_checkpoint_is_counted_at_its_own_width(tmp_path, quantisation, engine_bits, trainer_bits):
+    layers, embeddings = 13.21e9, 2 * 152064 * 5120
+    need = estimate_quantised(tmp_path, quantisation)
+    for counted, bits in ((need.weights, engine_bits), (need.base, trainer_bits)):
+        assert 8 * (counted - 2 * embeddings) / layers == pytest.approx(bits, abs=0.3)
+
+
+def test_a_checkpoint_of_an_unknown_method_is_counted_by_its_files_or_not_at_all(tmp_path):
+    with pytest.raises(BadInput, match=r"quantised by new, and its config\.json does not say to how many bits"):
+        estimate_quantised(tmp_path, {"quant_method": "new"})
+
+    with (tmp_path / "model.safetensors").open("wb") as file:
+        file.truncate(9 * GIB)  # a sparse file
+    need = estimate_quantised(tmp_path, {"quant_method": "new"})
+    assert (need.weights, round(need.parameters / 1e9, 1)) == (9 * GIB, 14.8)

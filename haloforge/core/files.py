@@ -56,6 +56,17 @@ def stop_on_disk_error(folder: Path | None = None) -> Iterator[None]:
         raise
 
 
+@contextmanager
+def name_on_full_disk(path: Path, temp_path: Path | None = None) -> Iterator[None]:
+    """Put `path` into the block's error for a full disk, because the error of a write or a flush names no file."""
+    try:
+        yield
+    except OSError as e:
+        if e.errno in (errno.ENOSPC, errno.EDQUOT) and e.filename in (None, str(temp_path)):
+            e.filename = str(path)
+        raise
+
+
 def _is_full(folder: Path | None) -> bool:
     return folder is not None and measure_free_disk(folder) < 1 << 20
 
@@ -85,18 +96,13 @@ def replace_file(path: Path, sync: bool = True) -> Iterator[IO[str]]:
             for a file that is rewritten every few seconds and that nothing depends on.
     """
     temp_path = path.with_name(f".{path.name}.part")
-    try:
-        with _lock_temporary_file(temp_path, wait=True):
-            with temp_path.open("w", encoding="utf-8") as file:
-                yield file
-                file.flush()
-                if sync:
-                    os.fsync(file.fileno())
-            temp_path.replace(path)
-    except OSError as e:
-        if e.errno in (errno.ENOSPC, errno.EDQUOT) and e.filename in (None, str(temp_path)):
-            e.filename = str(path)  # the error of a write names no file
-        raise
+    with name_on_full_disk(path, temp_path), _lock_temporary_file(temp_path, wait=True):
+        with temp_path.open("w", encoding="utf-8") as file:
+            yield file
+            file.flush()
+            if sync:
+                os.fsync(file.fileno())
+        temp_path.replace(path)
 
 
 def replace_files(lines_by_path: Mapping[Path, Iterable[str]]) -> None:
@@ -124,7 +130,7 @@ def make_folder(folder: Path, shared: bool = False, sync: bool = True) -> Iterat
         sync: as for `replace_folder`.
     """
     folder.parent.mkdir(parents=True, exist_ok=True)
-    with _take_free_number(folder) if shared else nullcontext("") as number:
+    with name_on_full_disk(folder), _take_free_number(folder) if shared else nullcontext("") as number:
         temp_path = folder.with_name(f".{folder.name}{number}.part")
         shutil.rmtree(temp_path, ignore_errors=True)
         try:
@@ -181,7 +187,8 @@ def sync_paths(*paths: Path) -> None:
     for path in filter(Path.exists, paths):
         descriptor = os.open(path, os.O_RDONLY)
         try:
-            os.fsync(descriptor)
+            with name_on_full_disk(path):
+                os.fsync(descriptor)
         except OSError:
             if path.is_file():  # some network file systems cannot sync a folder
                 raise
@@ -260,9 +267,12 @@ class RowFile:
             write_text(target.path, "".join(map(format_json_line, self.read())))
 
     def close(self) -> None:
-        if self._file is not None:
-            self._file.close()
-            self._file = None
+        """Raises RunStopped as `append` does, because closing tries again to write what that could not."""
+        file = self._file
+        self._file = None
+        if file is not None:
+            with stop_on_write_error(self.path):
+                file.close()
 
 
 # ── locks ───────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -332,10 +342,11 @@ class FileLock:
 
     def write(self, text: str) -> None:
         """Replace the text in place, because a renamed file would not be locked."""
-        self._file.seek(0)
-        self._file.truncate()
-        self._file.write(text)
-        self._file.flush()
+        with name_on_full_disk(Path(self._file.name)):
+            self._file.seek(0)
+            self._file.truncate()
+            self._file.write(text)
+            self._file.flush()
 
     def close(self) -> None:
         with suppress(OSError):

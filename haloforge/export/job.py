@@ -15,7 +15,7 @@ from haloforge.config import RaftConfig
 from haloforge.config.deadline import Deadline
 from haloforge.core.errors import BadInput
 from haloforge.core.escapes import format_json
-from haloforge.core.files import hold_output
+from haloforge.core.files import hold_output, stop_on_disk_error
 from haloforge.export import full_model, gguf, onnx
 from haloforge.export.check import measure_export, require_llama_cpp
 from haloforge.export.licences import copy_licences
@@ -98,7 +98,7 @@ def export_model(
     if form == "onnx":
         onnx.require_tools()
 
-    with hold_output(out):
+    with hold_output(out), stop_on_disk_error(out):
         choose_output_folder(output, source.name, form)  # another export may have filled it in the meantime
         return _write_export(source, out, form, tools, quantize, dtype, check, deadline)
 

@@ -18,6 +18,7 @@ from tempfile import TemporaryDirectory
 from typing import IO, Any, TextIO, cast
 
 from haloforge.core.errors import HaloforgeError, RunStopped, find_first_error
+from haloforge.core.files import stop_on_write_error
 from haloforge.core.usage_reports import turn_off_usage_reports
 from haloforge.hardware.packages import explain_import_error
 from haloforge.processes.children import start_child
@@ -40,7 +41,8 @@ def call_in_child[Result](
         run: runs the child's command and returns its exit code, if the caller wants to watch or restart it.
     """
     with TemporaryDirectory(prefix="haloforge-call-") as folder:
-        Path(folder, CALL_FILE).write_bytes(pickle.dumps((partial(function, *arguments), quiet, is_debug_on())))
+        with stop_on_write_error(Path(folder, CALL_FILE)):
+            Path(folder, CALL_FILE).write_bytes(pickle.dumps((partial(function, *arguments), quiet, is_debug_on())))
         command = [sys.executable, "-P", "-c", f"from {__name__} import serve_call; serve_call({folder!r})"]
         exit_code = (run or _run)(command)
         if not Path(folder, OUTCOME_FILE).exists():

@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import threading
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -189,3 +190,21 @@ def test_the_next_maker_of_a_shared_folder_removes_what_a_killed_one_left(tmp_pa
         first.mkdir()
         second.mkdir()
     assert os.listdir(tmp_path) == ["copy"]
+
+
+def append_row(path):
+    with closing(RowFile(path)) as rows, Path("/dev/full").open("wb") as full:
+        rows.open()
+        os.dup2(full.fileno(), rows._file.fileno())
+        rows.append({"id": 1})
+
+
+def write_folder(path):
+    with make_folder(path):
+        Path("/dev/full").write_text("x")
+
+
+@pytest.mark.parametrize("write", [append_row, write_folder])
+def test_a_full_disk_names_the_file_also_when_closing_it_fails_again(tmp_path, write):
+    with pytest.raises(RunStopped, match=f"cannot write {tmp_path}/a: No space"), stop_on_disk_error():
+        write(tmp_path / "a")

@@ -91,6 +91,7 @@ def format_serve_command(model: Path) -> str:
     if config.get("revision"):
         arguments += ["--revision", config["revision"]]
     rank = next((allowed for allowed in VLLM_RANKS if allowed >= config.get("r", 0)), VLLM_RANKS[-1])
-    return format_command(
-        *arguments, "--enable-lora", "--max-lora-rank", str(rank), "--lora-modules", f"trained={model}"
-    )
+    # On a CPU, vLLM gives a request without an adapter the weights of its last slot, if the batch has one with an
+    # adapter (engine/vllm_internals/cpu_lora.py). A second slot stays empty, so the base model answers as itself.
+    arguments += ["--enable-lora", "--max-loras", "2", "--max-lora-rank", str(rank)]
+    return format_command(*arguments, "--lora-modules", f"trained={model}")

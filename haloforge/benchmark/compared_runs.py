@@ -20,9 +20,11 @@ from haloforge.core.secrecy import hide_secrets
 from haloforge.evaluation.rows import RolloutRows
 from haloforge.jobs.preparation.run_store import read_stored_tasks
 from haloforge.judge.api.provenance import digest_values
-from haloforge.run.folders.run import RunFolder, parse_sample_id
+from haloforge.run.folders.damage import find_damage
+from haloforge.run.folders.run import RunFolder, VerdictsName, parse_sample_id
 from haloforge.run.folders.statistics import get_provenance, has_reward_function, list_selecting_tasks
 from haloforge.run.metrics import summarise_episodes
+from haloforge.run.reports.likeness import select_test_settings
 from haloforge.run.reports.report import explain_untested
 from haloforge.run.reports.status import require_run_folder
 from haloforge.run.reports.wording import COMPILE, word_tests
@@ -37,6 +39,9 @@ def read_run_result(folder: Path) -> Result:
     run = RunFolder.read(folder)
     if reason := explain_untested(run.statistics):
         raise BadInput(f"{format_path(folder)} {reason}; `haloforge benchmark run --model` can measure it")
+    tested = VerdictsName(run.best, "eval")
+    if damage := find_damage(run, only=tested):
+        raise BadInput(f"{damage[tested]}; restore it, or measure the model with `haloforge benchmark run --model`")
 
     answers = _read_test_answers(run)
     if not answers:
@@ -110,11 +115,7 @@ def _make_stand_in(run: RunFolder, id_: str, prompt: str) -> Task:
 
 def _collect_settings(run: RunFolder, tasks: Mapping[str, Task], samples: int) -> dict[str, Any]:
     """Return those of a result's settings that the run has recorded."""
-    config = run.read_config() or {}
-    generation = config.get("generation", {})
-    settings = {key: generation[key] for key in ("max_new_tokens", "system_prompt") if key in generation}
-    if "type" in config.get("verifier", {}):
-        settings["verifier"] = config["verifier"]["type"]
+    settings = select_test_settings(run.read_config() or {})
     if tasks:
         settings["tasks"] = digest_tasks(tasks.values())
     if samples:

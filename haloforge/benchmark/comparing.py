@@ -15,6 +15,7 @@ from haloforge.benchmark.forms import QUESTION_BUILDERS
 from haloforge.benchmark.results import Result, get_groups, get_problems, has_rewards, is_run
 from haloforge.core.errors import BadInput
 from haloforge.judge.api.provenance import Provenance
+from haloforge.run.reports.likeness import list_differing_conditions
 from haloforge.run.reports.tables import format_gain
 from haloforge.stats.comparison import Comparison, compare_outcomes
 from haloforge.stats.outcomes import Outcome, make_outcomes
@@ -190,12 +191,7 @@ def list_differing_settings(first: Result, second: Result) -> list[str]:
     if "tasks" in differing and _have_same_tasks(first, second):
         differing[differing.index("tasks")] = "prompts"
 
-    # The settings above name what differs in the record's other parts.
-    records = [get_provenance(first), get_provenance(second)]
-    compared_parts = ["tools", "judge"]
-    if all(record.reward for record in records):
-        compared_parts += ["reward", "packages"]
-    differing += [part for part in records[0].list_differing_parts(records[1]) if part in compared_parts]
+    differing += list_differing_conditions(get_provenance(first), get_provenance(second))
 
     forms = {describe_form(first), describe_form(second)} - {""}
     # Outside the public benchmarks our engine uses no prefill, so its prompts equal a server's chat or completion form.

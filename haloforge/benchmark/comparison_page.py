@@ -177,14 +177,14 @@ def _describe_outcome(result: Result, task_id: str, floor: float) -> _Outcome:
         reward = average_samples(result, task_id, floor) if greedy is None else greedy
         return _Outcome(reward, f"reward {format_share(reward)}")
 
-    counts = f"{problem['passed']} of {problem['samples']}" if problem["samples"] else ""
+    counts = f"sampled: {problem['passed']} of {problem['samples']}" if problem["samples"] else ""
     if greedy is None:
         return _Outcome(bool(problem["passed"]), counts)
 
     success = "compiles" if problem.get("criterion") == "compiled" else "solved"
     mark = f"✓ {success}" if problem["greedy"] else "✗ failed"
     if counts:
-        mark += f", {counts}"
+        mark = f"greedy: {mark}; {counts}"
     return _Outcome(problem["greedy"], mark)
 
 

@@ -12,9 +12,10 @@ from haloforge.commands.options import AsJson
 from haloforge.core import paths
 from haloforge.core.errors import BadInput
 from haloforge.progress.terminal import exit_on_error, show, write_json
+from haloforge.run.folders.damage import find_damage
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports import report
-from haloforge.run.reports.failures import SetName, format_failures, format_writing_command, read_failures
+from haloforge.run.reports.failures import FailureSet, SetName, format_failures, format_writing_command, read_failures
 from haloforge.run.reports.status import find_run_folder, read_status
 
 
@@ -49,14 +50,20 @@ def show_status(
 
             by_actor = fetch_statuses(status.progress["ray_address"], status.progress["namespace"])
 
+        damage = find_damage(folder)
+        failures = read_failures(folder, damage)
         if as_json:
-            failures = {"failures": [*map(asdict, read_failures(folder))]}
-            write_json(status.describe() | failures | ({"actors": by_actor} if actors else {}))
+            description = status.describe()
+            description["failures"] = [*map(asdict, failures)]
+            description["warnings"] += damage.values()
+            write_json(description | ({"actors": by_actor} if actors else {}))
             return
         show(*(f"{name}: {report.format_status(actor_status)}" for name, actor_status in by_actor.items()))
         if status.statistics["cycles"]:
             show(*report.format_details(status.statistics))
-        _show_failures(folder)
+        _show_failures(folder, failures)
+        if damage:
+            show("", *damage.values())
         if status.statistics["cycles"]:
             from haloforge.jobs.ending import format_ending
 
@@ -64,9 +71,9 @@ def show_status(
             show("", *ending)
 
 
-def _show_failures(run: RunFolder) -> None:
-    if sets := read_failures(run):
-        command = format_writing_command(run.path, sets[0].name, "MESSAGE")
+def _show_failures(run: RunFolder, sets: list[FailureSet]) -> None:
+    if sets:
+        command = format_writing_command(run.path, sets[0].name, "MESSAGE", "NAME.jsonl")
         show("", *format_failures(sets), f"write a group's tasks: {command}")
 
 

@@ -418,6 +418,8 @@ class Episode:
     """What the environment's `get_reward` returned."""
     environment: dict[str, str] | None = None
     """The environment's attributes at the end, as Python literals. Only a reward function's tasks have them."""
+    failed_results: list[int] | None = None
+    """The positions, among the tools' results, of those that report a failure. None: that was not recorded."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -159,6 +159,7 @@ def make_verdict_row(sample: Sample, prompt_text: str, result: VerifyResult) -> 
     row = {"id": sample.id, "prompt": prompt_text, "completion": sample.text, **_read_fields(result)}
     if episode := sample.episode:
         row["episode"] = {"observation": episode.observation, "messages": episode.messages, "end": sample.finish_reason}
+        row["episode"]["failed_results"] = episode.failed_results
     return row
 
 

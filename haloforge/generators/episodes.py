@@ -141,7 +141,8 @@ async def play_episode(player: Player, tools: Tools | None, task: Task, max_call
 
     failures = Counter(result.failure for result in results if result.failure)
     messages = _format_as_trl(turns, results if get_kind(task).is_scored else ())
-    episode = Episode(messages, len(results), dict(failures), observation, report.reward, report.attributes)
+    failed = [position for position, result in enumerate(results) if result.failure]
+    episode = Episode(messages, len(results), dict(failures), observation, report.reward, report.attributes, failed)
     return Played(episode, message.text, finish_reason, any(result.is_spoiled for result in results))
 
 

@@ -10,6 +10,7 @@ from haloforge.core.ownership import remember_written, require_own_file, was_wri
 from haloforge.core.paths import format_path
 from haloforge.jobs.preparation.run_store import read_stored_tasks
 from haloforge.judge.api.importers import write_prompts
+from haloforge.run.folders.damage import find_damage
 from haloforge.run.folders.run import RunFolder
 from haloforge.run.reports.failures import SetName, read_failures
 
@@ -44,9 +45,12 @@ def write_failed_tasks(run: RunFolder, among: SetName, message: str, file: Path)
 
 
 def _find_ids(run: RunFolder, among: SetName, message: str) -> list[str]:
-    ids_by_set = {failures.name: failures.find_tasks(message) for failures in read_failures(run)}
+    damage = find_damage(run)
+    ids_by_set = {failures.name: failures.find_tasks(message) for failures in read_failures(run, damage)}
     if ids_by_set.get(among):
         return ids_by_set[among]
+    if damage and among not in ids_by_set:
+        raise BadInput(f"no failures of {among} tasks are known; {'; '.join(damage.values())}")
 
     options = [f"--among {name}" for name, ids in ids_by_set.items() if ids]
     advice = f"try {' or '.join(options)}" if options else "`haloforge status` lists the messages"

@@ -73,8 +73,11 @@ def describe_baselines(statistics: Statistics, samples: SampleIndex) -> list[str
 
 
 def _collect_outcomes(statistics: Statistics, samples: SampleIndex, checkpoint: Checkpoint) -> dict[str, Outcome]:
-    """Return a checkpoint's greedy outcome on each test task."""
+    """Return a checkpoint's greedy outcome on each test task, or none if their files are damaged."""
     side = Side(statistics, samples, checkpoint, "")
+    if side.describe_damage():
+        return {}
+
     selecting_set = statistics["run"]["split"]["validation_set"]
     selecting_group = selecting_set and name_group(selecting_set)
     greedy = {

@@ -9,10 +9,14 @@ from typing import Any, TypedDict
 
 from haloforge.core.records import VIOLATION
 from haloforge.run.folders.statistics import (
+    CheckpointEntry,
     CycleEntry,
     HeldOutFigures,
     Metric,
     Statistics,
+    find_checkpoint_entry,
+    get_best,
+    get_checkpoint,
     has_reward_function,
 )
 from haloforge.run.reports.tables import STAGES
@@ -53,15 +57,35 @@ def smooth_curve(points: list[Point]) -> Curve:
     return {"points": points, "line": [points[0], *means, points[-1]], "window": window}
 
 
+def describe_selected(statistics: Statistics) -> dict[str, Any] | None:
+    """Return where the curves have the selected checkpoint, and its name; None while there is none."""
+    if statistics["best_cycle"] is None:
+        return None
+    best = get_best(statistics)
+    entry = find_checkpoint_entry(statistics, best.unscaled)
+    position = entry["position"] if entry and best.update else best.cycle
+    return {"position": position, "moment": best.moment}
+
+
+def _list_drawn_checkpoints(statistics: Statistics) -> list[tuple[float, CheckpointEntry]]:
+    """Return each checkpoint's position and entry. One that is delivered at a lower strength is drawn at that."""
+    best = get_best(statistics)
+    selected = find_checkpoint_entry(statistics, best)
+    return [
+        (entry["position"], selected if selected and get_checkpoint(entry) == best.unscaled else entry)
+        for entry in statistics["checkpoints"]
+    ]
+
+
 def list_held_out_curves(statistics: Statistics) -> dict[str, dict[str, list[Point]]]:
     """Return the points of each curve, by held-out set and then by metric."""
     sampled_title = "sampled" if has_reward_function(statistics) else "pass@1"
     titles: dict[Metric, str] = {"greedy": "greedy", "pass_at_1": sampled_title}
-    measured: list[tuple[float, HeldOutFigures]] = [(entry["cycle"], entry) for entry in statistics["cycles"]]
-    measured += [(entry["position"], entry) for entry in statistics["checkpoints"]]
+    measured: dict[float, HeldOutFigures] = {entry["cycle"]: entry for entry in statistics["cycles"]}
+    measured |= {position: entry for position, entry in _list_drawn_checkpoints(statistics) if "eval" in entry}
 
     sets: dict[str, dict[str, list[Point]]] = {}
-    for position, entry in sorted(measured, key=lambda pair: pair[0]):
+    for position, entry in sorted(measured.items(), key=lambda pair: pair[0]):
         for name, figures in entry.get("eval", {}).items():
             curves = sets.setdefault(name, {title: [] for title in titles.values()})
             for metric, title in titles.items():
@@ -79,8 +103,8 @@ def _make_point(position: float, mean: float, interval: Interval | None = None) 
 def list_validation_curve(statistics: Statistics) -> list[Point]:
     """Return the rate of each checkpoint on the validation tasks."""
     return [
-        _make_point(entry["position"], entry["validation"], entry["intervals"]["validation"])
-        for entry in statistics["checkpoints"]
+        _make_point(position, entry["validation"], entry["intervals"]["validation"])
+        for position, entry in _list_drawn_checkpoints(statistics)
         if "validation" in entry
     ]
 

@@ -5,18 +5,27 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from haloforge.run.reports.failures import SHOWN_GROUPS, FailureGroup, FailureSet, format_writing_command
+from haloforge.page.samples import name_sample
+from haloforge.run.folders.statistics import Checkpoint
+from haloforge.run.reports.failures import SHOWN_GROUPS, FailureSet, FailureTally, format_writing_command
 
 
-def describe_failures(folder: Path, failures: FailureSet) -> dict[str, Any]:
-    groups = [_describe_group(folder, failures, group) for group in failures.groups[:SHOWN_GROUPS]]
-    return {"title": failures.title, "groups": groups, "rest": failures.describe_rest()}
-
-
-def _describe_group(folder: Path, failures: FailureSet, group: FailureGroup) -> dict[str, Any]:
+def describe_failures(folder: Path, failures: FailureSet, tally: FailureTally, best: Checkpoint) -> dict[str, Any]:
+    """Describe a set, and where the grid has the answers that it counts: each group's cells, and the sample in them."""
+    is_training = failures.name == "training"
+    groups = [
+        {
+            "message": group.message,
+            "cells": [(task, tally.get_last_cycle(task) if is_training else best.cycle) for task in group.tasks],
+            "command": format_writing_command(folder, failures.name, group.message),
+        }
+        for group in failures.groups
+    ]
     return {
-        "message": group.message,
-        "count": len(group.tasks),
-        "cell": {"chosen": group.tasks[0], "heldOut": "" if failures.name == "training" else "on"},
-        "command": format_writing_command(folder, failures.name, group.message),
+        "name": failures.name,
+        "title": failures.title,
+        "sample": None if is_training else name_sample("0", best),
+        "groups": groups,
+        "shown": SHOWN_GROUPS,
+        "rest": failures.describe_rest(),
     }

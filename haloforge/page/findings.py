@@ -29,6 +29,7 @@ NOT_MEASURED = "Not measured"
 TOO_FEW = "Too few tasks to tell"
 NO_CHANGE = "No clear change"
 NO_GAIN = "No gain"
+NO_VERDICT = "No verdict"
 
 TaskKey = tuple[str, int]
 """A task's id, and the checksum of its prompt."""
@@ -46,6 +47,9 @@ class Side(NamedTuple):
     def find_greedy(self) -> dict[TaskKey, int]:
         """Return the number of each held-out task's greedy answer."""
         return self.samples.find_greedy(self.checkpoint)
+
+    def describe_damage(self) -> str:
+        return self.samples.describe_test_damage(self.statistics, self.checkpoint)
 
     def get_task(self, sample: int) -> TaskRow:
         return self.samples.tasks.rows[self.samples.rows[sample].task]
@@ -111,6 +115,9 @@ class Finding:
 
 def compare_on_test_sets(first: Side, second: Side, held_out_set: str | None = None) -> Finding:
     """Compare the second side with the first: on the given set, or else on the second side's test sets."""
+    if damage := first.describe_damage() or second.describe_damage():
+        return Finding(NO_VERDICT, f"{damage}.")
+
     # If no task is known to be from a test set, no set is selected, so all tasks count.
     selecting_set = second.statistics["run"]["split"]["validation_set"]
     groups = {task.group for task in second.samples.tasks.rows}

@@ -24,7 +24,7 @@ def read_stamp(file: Path) -> Stamp:
 
 
 class FollowedFile:
-    """A growing JSONL file whose rows are each read once."""
+    """A growing JSONL file whose rows, which have an id, are each read once."""
 
     def __init__(self, files: Files, name: str) -> None:
         self.path = files.folder / name
@@ -47,7 +47,7 @@ class FollowedFile:
                     row = json.loads(line)
                 except ValueError:
                     return
-                if not line.endswith(b"\n"):
+                if not (line.endswith(b"\n") and isinstance(row, dict) and "id" in row):
                     return
                 yield self._end, row
                 self._end = self._end + len(line)

@@ -20,8 +20,9 @@ from haloforge.migrations.format import Files
 from haloforge.page.following import FollowedFile, Stamp, read_stamp
 from haloforge.page.tasks import TaskIndex
 from haloforge.page.turns import has_failed_call, list_turns
+from haloforge.run.folders.damage import Recorded, describe_damage, list_recorded
 from haloforge.run.folders.run import RunFolder, VerdictsName, list_verdicts_files
-from haloforge.run.folders.statistics import Checkpoint
+from haloforge.run.folders.statistics import Checkpoint, Statistics
 from haloforge.run.reports.failure_messages import describe_failure
 from haloforge.run.reports.failures import FailureTally
 
@@ -69,12 +70,21 @@ class _Sheet:
     by_id: dict[str, tuple[int, str, float, bool, bool]] = field(default_factory=dict)
     """Id → the first fields of its SampleRow."""
     numbers: list[int] = field(default_factory=list)
+    damage: str = ""
+    checked: tuple[tuple[Stamp, Stamp], Recorded] | None = None
+    """The state of the files and of the statistics for which `damage` holds."""
 
     @property
     def age(self) -> tuple[int, bool, int, int, str]:
         """Sorts sheets from the oldest. A cycle's held-out samples come after its training samples."""
         cycle, update, percent = self.name.checkpoint
         return cycle, self.name.is_held_out, update or 0, percent, self.name.stage
+
+
+def name_sample(index: str, checkpoint: Checkpoint) -> str:
+    """Return a `SampleRow.name`. A cell of the grid has the answers of all checkpoints of its cycle."""
+    name = f"{index} after update {checkpoint.update}" if checkpoint.update else index
+    return f"{name} at {checkpoint.percent}% strength" if checkpoint.percent < 100 else name
 
 
 def select_texts(verdict: Mapping[str, Any]) -> dict[str, Any]:
@@ -141,6 +151,25 @@ class SampleIndex:
         tested = [name for name in self._sheets if name.stage == "eval" and name.checkpoint.cycle in cycles]
         return [self._sheets[name].stamps for name in tested]
 
+    def find_damage(self, statistics: Statistics) -> dict[VerdictsName, str]:
+        """Describe the damage of each stage that has been read and has any."""
+        recorded = list_recorded(statistics)
+        read = [sheet for name, sheet in self._sheets.items() if name in recorded and not sheet.unread]
+        return {sheet.name: sheet.damage for sheet in read if self._check(sheet, recorded[sheet.name])}
+
+    def describe_test_damage(self, statistics: Statistics, checkpoint: Checkpoint) -> str:
+        """Say how the files of a checkpoint's test are damaged; "" if they are not."""
+        name = VerdictsName(checkpoint, "eval")
+        recorded = list_recorded(statistics).get(name)
+        return self._check(self._sheets[name], recorded) if recorded and name in self._sheets else ""
+
+    def _check(self, sheet: _Sheet, recorded: Recorded) -> str:
+        """Return the sheet's damage. Its files are read for that only if something has changed."""
+        if sheet.checked != (sheet.stamps, recorded):
+            sheet.damage = describe_damage(self._files, sheet.verdicts.path.name, sheet.name, recorded)
+            sheet.checked = (sheet.stamps, recorded)
+        return sheet.damage
+
     def find_greedy(self, checkpoint: Checkpoint) -> dict[tuple[str, int], int]:
         """Map each held-out task's (id, checksum) to the number of its greedy zero-shot answer, once verified."""
         greedy = {}
@@ -204,13 +233,11 @@ class SampleIndex:
 
     def _read_samples(self, sheet: _Sheet) -> Iterator[str]:
         """Note each new sample in the sheet, and yield its id."""
-        _, update, percent = sheet.name.checkpoint
         for offset, row in sheet.samples.read_new():
             number = self.tasks.find_number(row, sheet.name.is_held_out, (sheet.samples, offset))
             few_shot = bool(row.get("bare_prompt_token_ids"))
             cut_off = row["finish_reason"] not in ("stop", TOO_MANY_CALLS, ENVIRONMENT_LOST)
-            name = row["id"].rpartition("/")[2] + (f" after update {update}" if update else "")
-            name += f" at {percent}% strength" if percent < 100 else ""
+            name = name_sample(row["id"].rpartition("/")[2], sheet.name.checkpoint)
             sheet.by_id[row["id"]] = (number, name, row["temperature"], few_shot, cut_off)
             yield row["id"]
 

@@ -61,6 +61,7 @@ def summarise_run(statistics: Statistics, config: dict[str, Any], samples: Sampl
         "finding": asdict(judge_run(statistics, samples)),
         "notes": [*describe_baselines(statistics, samples), *_list_notes(statistics)],
         "measured": measured_cycles,
+        "selected": curves.describe_selected(statistics),
         "shows_rewards": has_reward_function(statistics),
         "held_out": [{"name": name, "curves": curves.smooth_curves(points)} for name, points in curves_by_set.items()],
         "by_set": findings_by_set,

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import itertools
-import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from haloforge.core.records import ENVIRONMENT_LOST, TOO_MANY_CALLS
+from haloforge.generators.episodes import UNREAD_CALL
+from haloforge.migrations.episodes import list_failed_results
 from haloforge.run.reports.skip_reasons import SKIP_REASONS
-
-_FAILURE = re.compile(r"""\{'error': ['"]""")
-"""How the result of a failed call begins (`report_failure`). An episode stores no other mark on it."""
 
 
 class Step(NamedTuple):
@@ -23,11 +21,13 @@ class Step(NamedTuple):
 def list_turns(episode: Mapping[str, Any]) -> list[Step]:
     steps = [Step("The environment adds to the prompt", episode["observation"])] if episode["observation"] else []
     call_numbers = itertools.count(1)
-    result_numbers = itertools.count(1)  # results come in the order of their calls
+    result_positions = itertools.count()  # results come in the order of their calls
+    failed_results = list_failed_results(episode)
     for message in episode["messages"]:
         if message["role"] == "tool":
-            has_failed = _is_failure(message)
-            title = f"{'Failure' if has_failed else 'Result'} of call {next(result_numbers)}: {message['name']}"
+            position = next(result_positions)
+            has_failed = position in failed_results
+            title = f"{'Failure' if has_failed else 'Result'} of call {position + 1}: {_name_tool(message['name'])}"
             steps.append(Step(title, message["content"], has_failed))
             continue
 
@@ -35,8 +35,9 @@ def list_turns(episode: Mapping[str, Any]) -> list[Step]:
             if message.get(key):
                 steps.append(Step(title, message[key]))
         for call in message.get("tool_calls", ()):
-            arguments = "\n".join(f"{name}: {value}" for name, value in call["function"]["arguments"].items())
-            steps.append(Step(f"Call {next(call_numbers)}: {call['function']['name']}", arguments))
+            function = call["function"]
+            arguments = "\n".join(f"{name}: {value}" for name, value in function["arguments"].items())
+            steps.append(Step(f"Call {next(call_numbers)}: {_name_tool(function['name'])}", arguments))
 
     if episode["end"] in (TOO_MANY_CALLS, ENVIRONMENT_LOST):
         steps.append(Step("The episode", SKIP_REASONS[episode["end"]].description, is_failure=True))
@@ -44,8 +45,8 @@ def list_turns(episode: Mapping[str, Any]) -> list[Step]:
 
 
 def has_failed_call(verdict: Mapping[str, Any]) -> bool:
-    return "episode" in verdict and any(map(_is_failure, verdict["episode"]["messages"]))
+    return "episode" in verdict and bool(list_failed_results(verdict["episode"]))
 
 
-def _is_failure(message: Mapping[str, Any]) -> bool:
-    return message["role"] == "tool" and _FAILURE.match(message["content"]) is not None
+def _name_tool(name: str) -> str:
+    return "malformed, so it names no tool" if name == UNREAD_CALL.name else name

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from haloforge.page.findings import NOT_MEASURED, Finding, Side, compare_on_test_sets
+from haloforge.page.tasks import name_group
 from haloforge.page.watched import WatchedRun
-from haloforge.run.folders.statistics import get_best
+from haloforge.run.folders.statistics import get_best, get_provenance
+from haloforge.run.reports.likeness import list_differing_conditions
 from haloforge.run.reports.report import explain_untested, name_unlike_measurement
 
 FIRST_SAMPLES = 1000
@@ -86,7 +88,35 @@ def _compare_runs(other: WatchedRun, run: WatchedRun) -> Finding:
     for watched in (run, other):
         if reason := explain_untested(watched.statistics):
             return Finding(NOT_MEASURED, f"{watched.name} {reason}.")
-    return compare_on_test_sets(_select_delivered(other), _select_delivered(run))
+
+    finding = compare_on_test_sets(_select_delivered(other), _select_delivered(run))
+    differing = _list_differences(other, run) if finding.sides else []
+    if differing:
+        return replace(finding, reason=f"{finding.reason} Not measured alike: they differ in {', '.join(differing)}.")
+    return finding
+
+
+def _list_differences(first: WatchedRun, second: WatchedRun) -> list[str]:
+    """List what, beside the models, could explain a difference between two runs, as `benchmark compare` does."""
+    theirs = second.test_settings
+    differing = [key for key, value in first.test_settings.items() if value != theirs.get(key, value)]
+
+    first_prompts, first_tests = _digest_test_tasks(first)
+    second_prompts, second_tests = _digest_test_tasks(second)
+    if first_tests != second_tests:
+        differing.append("tasks")
+    elif first_prompts != second_prompts:
+        differing.append("prompts")
+    return differing + list_differing_conditions(get_provenance(first.statistics), get_provenance(second.statistics))
+
+
+def _digest_test_tasks(run: WatchedRun) -> tuple[dict[str, int], dict[str, int | None]]:
+    """Return by id the checksums of the prompts, and of the tests, that have measured the delivered model."""
+    side = _select_delivered(run)
+    selecting_set = run.statistics["run"]["split"]["validation_set"]
+    selecting_group = selecting_set and name_group(selecting_set)
+    tasks = [task for task in map(side.get_task, side.find_greedy().values()) if task.group != selecting_group]
+    return {task.id: task.checksum for task in tasks}, {task.id: task.tests_checksum for task in tasks}
 
 
 def _select_delivered(run: WatchedRun) -> Side:

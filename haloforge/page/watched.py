@@ -22,10 +22,11 @@ from haloforge.page.summary import summarise_run
 from haloforge.page.tasks import TaskIndex
 from haloforge.progress.listeners import PROGRESS_FILE
 from haloforge.run.folders.output import CONFIG_FILE
-from haloforge.run.folders.run import STATISTICS_FILE, RunFolder
-from haloforge.run.folders.statistics import make_statistics
+from haloforge.run.folders.run import STATISTICS_FILE, RunFolder, VerdictsName
+from haloforge.run.folders.statistics import get_best, make_statistics
 from haloforge.run.folders.stopping import can_stop_here, find_driver, format_stop_command
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
+from haloforge.run.reports.likeness import select_test_settings
 from haloforge.run.reports.report import explain_dead_end
 from haloforge.run.reports.status import RunStatus, is_run_folder, read_status
 
@@ -67,6 +68,7 @@ class WatchedRun:
         self._now = _WAITING
         self._excerpts: Stamp = None
         self._is_read = False
+        self._damage: dict[VerdictsName, str] = {}
         self._start_over(RunFolder(folder))
 
     @property
@@ -90,18 +92,22 @@ class WatchedRun:
                 self._is_read = True
             self._now = describe_status(self._read_status()) if is_run_folder(self.folder) else _WAITING
             self.samples.read_until(samples)
+            self._damage = self.samples.find_damage(self.statistics)
         except (OSError, ValueError, LookupError, TypeError, AttributeError, yaml.YAMLError, BadInput) as e:
             reason = f"{type(e).__name__}: {e}"
             self._now = Now("unreadable", f"a file in {paths.format_path(self.folder)} cannot be read ({reason})")
 
     def describe_now(self) -> dict[str, Any]:
         now = asdict(self._now)
+        now["warnings"][:0] = [f"{damage}, so answers are missing here" for damage in self._damage.values()]
         if self.samples.is_full:
             now["warnings"].insert(0, f"the page stops reading at {MAX_SAMPLES:,} samples; the folder has all")
         return {**now, "reopen": format_command("haloforge", "ui", self.folder)}
 
     def describe_failures(self) -> list[dict[str, Any]]:
-        return [describe_failures(self.folder, found) for found in self.samples.failures.list_sets(self.statistics)]
+        tally = self.samples.failures
+        sets = tally.list_sets(self.statistics, self._damage)
+        return [describe_failures(self.folder, failures, tally, get_best(self.statistics)) for failures in sets]
 
     def format_sentence(self) -> str:
         finding = self.summary["finding"]
@@ -113,6 +119,8 @@ class WatchedRun:
         self.samples = SampleIndex(run.files)
         self.statistics = make_statistics()
         self.summary = summarise_run(self.statistics, {}, self.samples)
+        self.test_settings: dict[str, Any] = {}
+        self._damage = {}
         self._status: RunStatus | None = None
         self._last_stamps: object = None
 
@@ -126,6 +134,7 @@ class WatchedRun:
             self.statistics = statistics = self._status.statistics
             config = RunFolder(self.folder).read_config() or {}
             note_secrets(config)  # a secret that is not sealed may also be in the run's warnings
+            self.test_settings = select_test_settings(config)
             self.summary = summarise_run(statistics, config, self.samples)
             self.edition += 1
             self._last_stamps = (stamps, self.samples.get_held_out_stamps(self.summary["measured"]))

@@ -40,6 +40,7 @@ def test_runs_are_ranked_by_the_stored_verdicts_of_their_final_models(runs):
     page = (runs[0].parent / "compare.html").read_text()
     assert "Tasks on which they differ: 9 of 12" in page
     assert COMPILER_WORDS.replace("'", "&#x27;") in page
+    assert "greedy: ✓ solved; sampled: 2 of 2" in page
     assert "<script" not in page
 
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
 import runpy
 
 import pytest
 
+from benchmarks.browser import CHROMIUM, open_browser
 from haloforge.judge.tools.schemas import describe_tool
+from haloforge.page.serving import serve_page
 from tests.support.tiny_models import build_model
 from tests.support.whole_runs import command, finish, nothing_left, statistics
 
@@ -86,10 +89,15 @@ def read_samples(file):
     return [json.loads(line) for line in file.read_text().splitlines()]
 
 
-def test_a_run_trains_on_episodes_with_an_environment_and_a_reward_function(place):
+@pytest.fixture(scope="module")
+def said(place):
+    """What the training of the folder `run` has printed."""
     words = ["--model=sft/final_model", "--tasks=tasks.jsonl", "--output=run", "--cycles=2", "--samples=4"]
     words += ["--tools=store.py", "--environment=store.py:Store", "--verifier=store.py:_reward", "--objective=grpo"]
-    said = finish(command(place, *words, *SETTINGS, "--set=evaluation.holdout=0.2", "--set=evaluation.samples=0"))
+    return finish(command(place, *words, *SETTINGS, "--set=evaluation.holdout=0.2", "--set=evaluation.samples=0"))
+
+
+def test_a_run_trains_on_episodes_with_an_environment_and_a_reward_function(place, said):
     assert "tool calls per episode" in said
 
     first = statistics(place / "run")["cycles"][1]
@@ -99,6 +107,37 @@ def test_a_run_trains_on_episodes_with_an_environment_and_a_reward_function(plac
     samples = read_samples(place / "run/cycle_1_samples.jsonl")
     assert any({"role": "tool", "name": "count", "content": "17"} in row["episode"]["messages"] for row in samples)
     assert nothing_left(place)
+
+
+@pytest.mark.skipif(not CHROMIUM, reason="needs chromium on PATH")
+def test_the_page_shows_the_episodes_of_a_run_as_its_files_have_them(place, said):
+    samples = [row for file in (place / "run").glob("cycle_[12]_samples.jsonl") for row in read_samples(file)]
+    failing = [row for row in samples if row["episode"]["failures"]]
+    sound = next(row for row in samples if row["episode"]["calls"] == 1 and row not in failing)
+
+    with open_browser() as browser, serve_page(place / "run", linger=False) as address:
+        page = browser.new_page()
+        errors = []
+        page.on("pageerror", lambda error: errors.append(error))
+
+        def list_steps(row):
+            page.goto("about:blank")
+            page.goto(f"{address}#chosen={row['prompt_id']}&cycle={row['cycle']}&sample={row['index']}")
+            page.wait_for_selector("#detail .program")
+            return page.locator("#detail h4").all_inner_texts()
+
+        assert list_steps(sound)[:2] == ["Call 1: count", "Result of call 1: count"]
+        assert page.locator("#detail h4.bad").count() == 0
+        assert "damaged" not in page.inner_text("#warnings")
+        for row in failing[:5]:
+            steps = list_steps(row)
+            assert sum(step.startswith("Failure") for step in steps) == sum(row["episode"]["failures"].values())
+            assert not any("unknown" in step for step in steps)
+
+        page.select_option("[name=group]", "training")
+        page.check("[name=failedCall]")
+        page.locator("#count", has_text=re.compile(f"^{len(failing)} samples?$")).wait_for()
+        assert errors == []
 
 
 def test_a_benchmark_judges_the_last_message(place):

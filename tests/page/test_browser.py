@@ -18,7 +18,7 @@ from haloforge.page.report import write_report
 from haloforge.page.serving import serve_page
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE
 from tests.support.fake_runs import Following, make_scored, play
-from tests.support.page_runs import COMPILER_WORDS, play_run, start_fake_driver
+from tests.support.page_runs import COMPILER_WORDS, play_peaking_run, play_run, start_fake_driver
 
 pytestmark = [
     pytest.mark.long,
@@ -43,6 +43,12 @@ LOWEST_CONTRAST = """() => {
 }"""
 CUT_OFF = """() => [...document.querySelectorAll("html, pre, .card")]
   .filter((e) => e.scrollWidth > e.clientWidth).map((e) => e.outerHTML.slice(0, 80))"""
+CUT_LABELS = """() => [...document.querySelectorAll("#filters :is([type=search], select)")].filter((field) => {
+  const pen = new OffscreenCanvas(1, 1).getContext("2d");
+  pen.font = getComputedStyle(field).font;
+  const paddingAndArrow = 38;
+  return pen.measureText(field.placeholder ?? field.options[0].text).width + paddingAndArrow > field.clientWidth;
+}).map((field) => field.name)"""
 
 
 @pytest.fixture(scope="module")
@@ -154,6 +160,12 @@ def test_on_a_phone_all_text_can_be_read(visit, runs, scheme):
     assert page.locator("#times text").first.bounding_box()["height"] >= 12
 
 
+def test_on_a_laptop_no_filters_label_is_cut_off(visit, runs):
+    page = visit(runs[0], live=False, viewport={"width": 1280, "height": 800})
+    see_count(page, 188)
+    assert page.evaluate(CUT_LABELS) == []
+
+
 def test_on_paper_won_and_lost_tasks_are_open_and_whole(visit, runs):
     page = visit(runs[0], live=False, viewport={"width": 700, "height": 1000})
     page.emulate_media(media="print")
@@ -165,7 +177,7 @@ def test_on_paper_won_and_lost_tasks_are_open_and_whole(visit, runs):
 def test_a_named_validation_set_has_one_chart(visit, tmp_path):
     page = visit(play_run(tmp_path / "run", validates=True), live=False)
 
-    see(page, "#curves .card", re.compile("^Validation tasks.*greedy 75%.*pass@1 75%"))
+    see(page, "#curves .card", re.compile("^Validation tasksselected, after cycle 1greedy 100%.*pass@1 100%"))
     assert page.locator("#curves .spread b").all_inner_texts() == ["Validation tasks", "Training samples"]
 
 
@@ -274,9 +286,94 @@ def test_a_group_of_failures_has_its_command_and_leads_to_its_answers(visit, run
     assert "'--failure=<own name> undeclared' --among test" in card.locator("code").inner_text()
     card.locator("a").click()
     see(page, "#detail .spread", re.compile("^h/0.*cycle 2$"))
-    see_count(page, 3 * 14)
+    see_count(page, 3)
+    assert page.locator("#detail .chips button").all_inner_texts() == ["✗ greedy"]
+
+    card = page.locator("#failures .card", has_text="1 of 10 training tasks")
+    card.locator("summary").click()
+    card.locator("a").click()
+    see(page, "#detail .spread", re.compile("^a.*cycle 2$"))
+    see_count(page, 4)
     page.click("#failure-filter button")
     see_count(page, 188)
+
+
+def test_the_groups_beyond_the_largest_can_be_opened(visit, runs, tmp_path):
+    folder = shutil.copytree(runs[0], tmp_path / "run", symlinks=True)
+    failed = {"status": "runtime_error", "error": None}
+    change_rows(folder / "cycle_2_verified.jsonl", lambda row: failed | {"details": f"fault {row['id'][2] * 3}"})
+
+    page = visit(folder)
+    page.get_by_text("and 2 more").press("Enter")
+    page.get_by_text("1 × fault jjj").press("Enter")
+    see(page, "#failures summary:focus", "fault jjj")
+    page.locator("#failures a").click()
+    see(page, "#detail .spread", re.compile("^j.*cycle 2$"))
+    see_count(page, 4)
+
+
+@pytest.mark.parametrize("live", [True, False])
+def test_a_run_that_selected_an_earlier_checkpoint_shows_that_model_everywhere(visit, tmp_path, live):
+    page = visit(play_peaking_run(tmp_path / "run"), live=live)
+    moment = "after update 1 of cycle 1"
+    see(page, "#finding", f"Better: 75% of 12 held-out tasks are solved {moment}")
+    see(page, "#curves .card", re.compile(f"^Test set.*selected, {moment}greedy 75%"))
+    see(page, "#curves .card", re.compile(f"^Validation tasks.*selected, {moment}greedy 100%"))
+
+    # The run has two cycles of four updates, and all three charts mark the place.
+    marks = page.locator("#curves line.selected")
+    assert [mark.get_attribute("x1") for mark in marks.all()] == [f"{100 / 8}%"] * 3
+    test_chart = page.locator("#curves .card").first
+    test_chart.locator(".plot").hover(position={"x": test_chart.locator(".plot").bounding_box()["width"] - 2, "y": 9})
+    see(page, "#curves .card", re.compile("^Test set.*cycle 2greedy 17%"))
+
+    card = page.locator("#failures .card", has_text=f"3 of 12 test tasks fail {moment}")
+    card.locator("summary").click()
+    card.locator("a").click()
+    see_count(page, 3)
+    assert page.locator("#detail .chips button").all_inner_texts() == ["✗ greedy after update 1"]
+    page.locator("#changes .only-screen a").click()
+    see(page, "#detail [aria-pressed=true]", "✓ greedy after update 1")
+
+
+def test_beside_a_longer_run_the_legends_have_each_runs_own_model(visit, runs, tmp_path):
+    page = visit(play_run(tmp_path / "short", ({0}, range(6))), runs[0], live=False)
+    legend = "short 50% .*, selected, after cycle 1run 75% .*, selected, after cycle 2"
+    see(page, "#both-curves .card", re.compile(f"^seen, greedy{legend}"))
+    assert "–" not in page.locator("#both-curves .legend b").all_inner_texts()
+
+
+def test_a_filter_does_not_change_a_cells_rate(visit, runs, tmp_path):
+    folder = shutil.copytree(runs[0], tmp_path / "run", symlinks=True)
+    failed = {"status": "wrong_answer", "success": False}
+    change_rows(folder / "cycle_2_verified.jsonl", lambda row: failed if row["id"] == "2/c/1" else {})
+
+    page = visit(folder, live=False)
+    page.select_option("[name=status]", "wrong_answer")
+    see(page, "#count", re.compile("^1 sample$"))
+    assert page.locator("#grid td").get_attribute("title") == "cycle 2: 3 of 4 solved"
+
+
+def test_a_link_to_the_grid_keeps_the_other_run(visit, runs, tmp_path):
+    page = visit(*runs, shutil.copytree(runs[1], tmp_path / "third", symlinks=True), live=False)
+    see(page, "#changes .only-screen", "Lost: h/0")
+    page.select_option("#other", label="third")
+    page.locator("#changes .only-screen a").click()
+    see(page, "#detail .spread", re.compile("^h/0.*cycle 2$"))
+    see(page, "#compared", "by third")
+
+
+def test_a_damaged_file_is_named_in_place_of_a_headline(visit, runs, tmp_path):
+    folder = shutil.copytree(runs[0], tmp_path / "run", symlinks=True)
+    page = visit(folder)
+    see(page, "#finding", "Better")
+    file = folder / "cycle_2_eval_verified.jsonl"
+    file.write_bytes(file.read_bytes()[:4000])
+
+    see(page, "#finding", re.compile("^No verdict: .*cycle_2_eval_verified.jsonl is damaged"))
+    see(page, "#warnings", "is damaged")
+    assert page.locator("#since-start").is_hidden()
+    assert "test tasks" not in page.inner_text("#failures")
 
 
 def test_validation_samples_are_in_the_grid(visit, tmp_path):
@@ -398,3 +495,7 @@ def test_a_page_whose_server_has_ended_stays_and_says_how_to_look_again(browser,
             see_count(page, 188)
         see(page, "#trouble", f"haloforge ui {runs[0]}")
         see(page, "#finding", "Better")
+
+        page.locator("#grid tr", has_text="task h/11").locator("td").first.click()
+        see(page, "#detail", re.compile("^h/11.*The server has ended.*haloforge ui", re.S))
+        assert page.locator("#detail .program").count() == 0

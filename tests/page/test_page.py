@@ -20,18 +20,21 @@ from benchmarks.bench_page import PageClient, serve_quietly
 from benchmarks.made_up_run import MadeUpRun
 from haloforge.core.records import Case
 from haloforge.judge.judge import close_judges
+from haloforge.judge.tools.results import report_failure
 from haloforge.page import following, samples
 from haloforge.page.curves import smooth_curve
 from haloforge.page.serving import serve_page
 from haloforge.page.tasks import make_titles
+from haloforge.page.turns import has_failed_call, list_turns
 from haloforge.page.updates import make_update
 from haloforge.page.watched import watch_runs
 from haloforge.progress.stages import Stage
+from haloforge.run.folders.output import CONFIG_FILE
 from haloforge.run.folders.statistics import make_split
 from haloforge.run.folders.task_excerpts import EXCERPTS_FILE, write_excerpts
 from tests.support.cli import app
 from tests.support.fakes import prompt
-from tests.support.page_runs import COMPILER_WORDS, NASTY, play_run, start_fake_driver
+from tests.support.page_runs import COMPILER_WORDS, NASTY, play_run, start_fake_driver, store_tasks
 
 pytestmark = pytest.mark.xdist_group("page")
 
@@ -149,6 +152,134 @@ def test_a_title_shows_where_a_prompt_differs_from_those_that_begin_alike():
         "… program. Add three numbers.",
         "Sort a list.",
     ]
+
+
+def test_a_title_keeps_every_word_that_tells_prompts_apart():
+    preamble = "Write a C program that reads x and prints"
+    close = [f"{preamble} the {word} of x and {n}" for word in ("larger", "smaller") for n in (7, 92)]
+    assert make_titles(close) == [
+        f"… prints the {word} of x and {n}" for word in ("larger", "smaller") for n in (7, 92)
+    ]
+
+    far = [
+        f"{verb} the words of the text that follows this colon: {text}" for verb in ("Sort", "Count") for text in "ab"
+    ]
+    assert make_titles(far) == [f"{verb} … this colon: {text}" for verb in ("Sort", "Count") for text in "ab"]
+    assert make_titles(["", "a", "a b"]) == ["", "a", "a b"]
+
+
+def cut_within_a_row(lines):
+    return [*lines[:20], lines[20][:30]]
+
+
+DAMAGES = {
+    "line 21 is no whole row": cut_within_a_row,
+    "line 6 is no whole row": lambda lines: [*lines[:5], b"\0" * 40 + b"\n", *lines[6:]],
+    "line 1 is no whole row": lambda lines: [b"null\n", *lines],
+    "it has": lambda lines: lines[:20],
+    "it has 0 of": lambda lines: [],
+}
+
+
+def damage(file, change):
+    file.write_bytes(b"".join(change(file.read_bytes().splitlines(keepends=True))))
+
+
+def run_command(*arguments):
+    result = CliRunner().invoke(app, [*map(str, arguments)])
+    return result.exit_code, " ".join(result.output.split())
+
+
+@pytest.mark.parametrize("words", DAMAGES)
+@pytest.mark.parametrize("name", ["0_eval_verified", "2_eval_verified", "2_eval_samples"])
+def test_a_damaged_file_of_the_test_is_named_and_gives_no_headline(finished, copy, name, words):
+    file = copy / f"cycle_{name}.jsonl"
+    damage(file, DAMAGES[words])
+    assert say(copy).startswith(f"No verdict: {file} is damaged: {words}")
+    (_, forth), _ = make_update(watch_runs([finished, copy]), [])["comparisons"]
+    assert forth["word"] == ("No verdict" if name.startswith("2") else "Too few tasks to tell")
+
+
+@pytest.mark.parametrize("words", DAMAGES)
+@pytest.mark.parametrize(("name", "lost_set"), [("2_verified", "training"), ("2_eval_verified", "test")])
+def test_no_failures_are_counted_in_a_damaged_file(copy, name, lost_set, words):
+    file = copy / f"cycle_{name}.jsonl"
+    damage(file, DAMAGES[words])
+    news = look(copy)
+    assert news["now"]["warnings"][0].startswith(f"{file} is damaged: {words}")
+    assert {failures["name"] for failures in news["failures"]} == {"training", "test"} - {lost_set}
+
+    _, said = run_command("status", copy)
+    assert f"{file} is damaged: {words}" in said
+    assert f"{lost_set} tasks fail" not in said
+    assert f"{lost_set} tasks had" not in said
+    assert ("Better: 75%" in said) == (lost_set == "training")
+
+
+def test_a_damaged_run_is_not_ranked_and_writes_no_group(finished, copy, tmp_path, home):
+    damage(store_tasks(copy) / "cycle_2_eval_verified.jsonl", cut_within_a_row)
+    group = ["--failure=undeclared", "--among=test", f"--output={tmp_path}/failed.jsonl"]
+    for arguments in (["benchmark", "compare", finished, copy], ["status", copy, *group]):
+        exit_code, said = run_command(*arguments)
+        assert (exit_code, "cycle_2_eval_verified.jsonl is damaged" in said) == (2, True), said
+
+
+def test_the_torn_row_of_a_stage_that_was_killed_is_no_damage(tmp_path):
+    folder = play_run(tmp_path / "run", cut_after=140)
+    damage(folder / "cycle_2_verified.jsonl", lambda lines: [*lines, b'{"id": "2/'])
+    assert "damaged" not in str(look(folder)["now"])
+
+
+def test_a_comparison_names_what_was_not_measured_alike_as_the_command_does(finished, copy):
+    def compare():
+        return make_update(watch_runs([finished, copy]), [])["comparisons"][0][1]["reason"]
+
+    assert "alike" not in compare()
+    config = copy / CONFIG_FILE
+    config.write_text(re.sub(r"max_new_tokens: \d+", "max_new_tokens: 7", config.read_text()))
+    assert compare().endswith("Not measured alike: they differ in max_new_tokens.")
+    assert (
+        "not measured alike. The results differ in max_new_tokens."
+        in run_command("benchmark", "compare", finished, copy)[1]
+    )
+
+    excerpts = copy / EXCERPTS_FILE
+    excerpts.write_text(excerpts.read_text().replace("task h/11", "another task of that id"))
+    assert compare().endswith("max_new_tokens, prompts.")
+    excerpts.write_text(excerpts.read_text().replace('"case_count": 1', '"case_count": 2', 1))
+    assert compare().endswith("max_new_tokens, tasks.")
+
+
+def make_episode(*results, **marks):
+    messages = [{"role": "tool", "name": "f", "content": text} for text in results]
+    return {"observation": "", "messages": messages, "end": "stop", **marks}
+
+
+def test_a_call_has_failed_if_the_episode_says_so_whatever_its_text():
+    episode = make_episode("{'error': 'none'}", "timed out", failed_results=[1])
+    assert [step.is_failure for step in list_turns(episode)] == [False, True]
+    assert not has_failed_call({"episode": make_episode("{'error': 'none'}", failed_results=[])})
+
+
+def test_a_malformed_call_is_not_shown_as_one_of_a_tool():
+    message = {
+        "role": "assistant",
+        "content": "count(",
+        "tool_calls": [{"function": {"name": "unknown", "arguments": {}}}],
+    }
+    steps = list_turns(make_episode() | {"messages": [message]})
+    assert [step[:2] for step in steps] == [
+        ("The model writes", "count("),
+        ("Call 1: malformed, so it names no tool", ""),
+    ]
+
+
+def test_in_an_episode_of_an_earlier_release_a_failure_is_known_by_its_whole_text():
+    failures = [report_failure("error", reason) for reason in ("no such article", "it's gone", "'a' \"b\"\n" * 9)]
+    failed = [failure.shorten(limit).text for failure in failures for limit in (2000, 20, 21, 22)]
+    worked = [str({"error": "", "ok": True}), str({"error": "none", "rows": "2"}), str({"error": None})]
+    steps = list_turns(make_episode(*failed, *worked))
+    assert [step.is_failure for step in steps] == [True] * len(failed) + [False] * len(worked)
 
 
 def test_at_the_end_the_server_waits_for_a_slow_page(finished, monkeypatch):

@@ -12,7 +12,7 @@ from haloforge.config import RaftConfig
 from haloforge.core.records import COMPILE_ERROR, COMPILED, VIOLATION, VerifyResult
 from haloforge.jobs.preparation.run_store import RunInputs, store_inputs
 from haloforge.run.folders.statistics import make_split
-from tests.support.fake_runs import TRAINED, make_run, play, validate_on
+from tests.support.fake_runs import TRAINED, Following, make_run, make_small, play, validate_on
 from tests.support.fakes import CutOff, FakeGenerator, FakeVerifier, prompt
 
 COMPILER_WORDS = "main.c:1:5: error: 'b' undeclared"
@@ -84,6 +84,26 @@ def play_run(path, solved=LEARNS, held_out=12, checks=True, cut_after=None, vali
         validate_on(run, tasks.values())
     run.folder.write_config(run.config.model_dump(mode="json"))
     with suppress(CutOff), ThreadPoolExecutor() as other:  # Playwright keeps an event loop in this thread
+        other.submit(play, run).result()
+    return path
+
+
+def play_peaking_run(path):
+    """Two cycles of four updates. The model is best after its first update, and that checkpoint is selected."""
+    models = {}
+
+    def answer(request, _):
+        if request.for_training:
+            return "good" if request.index else "bad"
+        model = models.setdefault(generator.adapter, len(models))  # numbered in the order of their first measurement
+        name, _, number = request.task.id.partition("/")
+        solved = {0: 1, 1: 9}.get(model, 2) if name == "h" else {0: 1, 1: 12}.get(model, 9)
+        return "good" if int(number) < solved else "bad"
+
+    generator = Following(answer)
+    run = make_small(path, generator, FakeCompiler(), held_out={"seen": make_held_out()})
+    validate_on(run, [prompt(f"v/{n}") for n in range(12)], interval=24)
+    with ThreadPoolExecutor() as other:  # Playwright keeps an event loop in this thread
         other.submit(play, run).result()
     return path
 

@@ -26,9 +26,17 @@ export function changeAddress(fields, isSmall = false) {
   history.pushState(history.state, "", address);
 }
 
-/** A link to a view of a run. It has only these fields, so no earlier filter hides what it leads to. */
+/** A link to a view of the grid. It drops the filters, which could hide its target, and keeps the other choices. */
 export function makeLink(text, run, fields) {
-  return make("a", { href: formatAddress({ run: run.at || "", ...fields }), onclick: saveScroll }, text);
+  function formatTarget() {
+    const { other, changes, differences } = readAddress();
+    return formatAddress({ run: run.at || "", other, changes, differences, ...fields });
+  }
+  function follow({ currentTarget: link }) {
+    link.href = formatTarget(); // those choices may have changed since the link was drawn
+    saveScroll();
+  }
+  return make("a", { href: formatTarget(), onclick: follow }, text);
 }
 
 /** Scrolls to where the user left this view, or for a new link to `target`. Call it once the view is drawn. */

@@ -5,7 +5,7 @@ export const pickTone = (solved) => (solved === null ? "open" : solved ? "good" 
 export const makeStatus = (status, solved) => make("span", { class: `pill ${pickTone(solved)}` }, status);
 const makePart = (title, text, isFailure = false) => [
   make("h4", isFailure ? { class: "bad" } : {}, title),
-  make("pre", isFailure ? { class: "message" } : {}, text),
+  text && make("pre", isFailure ? { class: "message" } : {}, text),
 ];
 
 /** `facts` are extra labels that are shown after the reward and the trust level. */
@@ -16,6 +16,12 @@ export function makeVerdict({ status, details, error, reward, trust }, solved, f
     make("p", { class: "soft" }, all.filter(Boolean).join(" · ")),
     error && make("pre", { class: "message" }, error),
   ];
+}
+
+/** Stands in the place of texts that the page cannot fetch any more. */
+export function makeUnfetched(run) {
+  const command = make("code", {}, run.now.reopen);
+  return make("p", { class: "warning" }, "The server has ended. To see this answer: ", command);
 }
 
 const splitLines = ({ program }) => program.replace(/\r?\n$/, "").split(/\r?\n/);

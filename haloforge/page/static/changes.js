@@ -1,6 +1,6 @@
 // The tasks that were won and lost between two models, each with both answers.
 import { changeAddress, makeLink, readAddress } from "address";
-import { makeAnswer, makeTests } from "answer";
+import { makeAnswer, makeTests, makeUnfetched } from "answer";
 import { fill, make } from "dom";
 
 const MAX_PRINTED = 25;
@@ -24,15 +24,17 @@ async function makePairs(changes, { sides, won }, first, second) {
     make("div", {}, make("h4", {}, words), makeAnswer(texts, solved, { beside }));
   return changes.map((change, at) => {
     const isWon = won.includes(change);
-    const both = [makeSide(sides[0], before[at], after[at], !isWon), makeSide(sides[1], after[at], before[at], isWon)];
     const [number, , , cycle, sample] = change;
     const task = second.tasks[number];
     const title = make("h3", {}, `${isWon ? "Won" : "Lost"}: ${task.id}`);
     const link = makeLink("Show in the grid", second, { chosen: task.id, heldOut: "on", cycle, sample });
+    const head = make("div", { class: "spread" }, title, link);
+    if (!(tasks[at] && before[at] && after[at])) return make("div", {}, head, makeUnfetched(second));
+    const both = [makeSide(sides[0], before[at], after[at], !isWon), makeSide(sides[1], after[at], before[at], isWon)];
     return make(
       "div",
       {},
-      make("div", { class: "spread" }, title, link),
+      head,
       make("p", { class: "prompt" }, tasks[at].prompt),
       make("div", { class: "pair" }, both),
       makeTests(task, tasks[at]),

@@ -56,48 +56,73 @@ function fitRewards(points) {
   };
 }
 
-function drawCurve(curve, series, placeCycle, axis) {
+/** The point that the legend shows gets a larger dot. */
+function drawCurve(curve, restingPoint, series, placeCycle, axis) {
   const colour = pickColour(series);
   const { points } = curve;
   const trace = (field) => curve.line.map((point) => `${placeCycle(point[0])},${100 - 100 * axis.place(point[field])}`);
   const band = makeSvg("polygon", { points: [...trace(2), ...trace(3).reverse()].join(" "), fill: colour });
   const line = makeSvg("polyline", { points: trace(1).join(" "), stroke: colour });
-  const dots = (points.length > MAX_DOTS ? points.slice(-1) : points).map(([cycle, share]) =>
-    makeSvg("circle", { cx: `${placeCycle(cycle)}%`, cy: `${100 - 100 * axis.place(share)}%`, r: 3.5, fill: colour }),
-  );
+  const dots = (points.length > MAX_DOTS ? [restingPoint] : points).map((point) => {
+    const place = { cx: `${placeCycle(point[0])}%`, cy: `${100 - 100 * axis.place(point[1])}%` };
+    return makeSvg("circle", { ...place, r: point === restingPoint ? 5.5 : 3.5, fill: colour });
+  });
   return [makeStretched(band, line), ...dots];
 }
 
-/** A card with curves, each [name, curve]. The legend shows the last cycle's values, or those under the pointer. */
+function drawSelection(selected, placeCycle) {
+  const x = `${placeCycle(selected.position)}%`;
+  const title = makeSvg("title", {}, `the selected model, ${selected.moment}`);
+  return makeSvg("line", { class: "selected", x1: x, x2: x, y2: "100%" }, title);
+}
+
+const findPoint = ({ points }, cycle) => points.find((point) => point[0] === cycle);
+
+/** Which of a curve's points the legend shows: that of the selected model, or else the last. */
+function findRestingPoint(curve, selected) {
+  const point = selected && findPoint(curve, selected.position);
+  if (point && !selected.isOnlyMarked) return { point, label: `selected, ${selected.moment}` };
+  const shown = point || curve.points.at(-1);
+  return { point: shown, label: nameCycle(shown[0]) };
+}
+
+/** A card with curves, each [name, curve, its run's selected checkpoint]. The legend follows the pointer. */
 export function makeChart(title, named, note, showsRewards = false) {
   const curves = named.filter(([, curve]) => curve?.points.length);
   if (!curves.length) return null;
   const cycles = curves.flatMap(([, { points }]) => points.map(([cycle]) => cycle));
-  const last = Math.max(1, ...cycles);
+  const last = Math.max(1, ...cycles, ...curves.map(([, , selected]) => selected?.position ?? 0));
   const placeCycle = (cycle) => (100 * cycle) / last;
   const axis = showsRewards ? fitRewards(curves.flatMap(([, { points }]) => points)) : SHARES;
   const plot = makePlot(`${title}, by cycle`, last, placeCycle, axis.nameLevel);
-  const drawn = curves.map(([, curve], series) => drawCurve(curve, series, placeCycle, axis));
-  plot.append(...drawn.reverse().flat());
+  const resting = curves.map(([, curve, selected]) => findRestingPoint(curve, selected));
+  const selections = new Set(curves.map(([, , selected]) => selected).filter(Boolean));
+  const drawn = curves.map(([, curve], series) => drawCurve(curve, resting[series].point, series, placeCycle, axis));
+  plot.append(...[...selections].map((selected) => drawSelection(selected, placeCycle)), ...drawn.reverse().flat());
 
-  const [when, legend] = [make("span", { class: "soft" }), make("div", { class: "legend soft" })];
-  function showFigures(near) {
-    const cycle = cycles.reduce((a, b) => (Math.abs(a - near) <= Math.abs(b - near) ? a : b));
-    const keys = curves.map(([name, { points }], series) => {
-      const [, share, low, high] = points.find((point) => point[0] === cycle) ?? [];
-      const interval = high > low && ` (${axis.nameInterval(low, high)})`;
-      return makeKey(series, name, share === undefined ? "–" : axis.name(share), interval);
+  const [when, legend] = [make("div", { class: "when soft" }), make("div", { class: "legend soft" })];
+  /** `figures` has a {point, label} for each curve. A label that all have stands once, above the legend. */
+  function showFigures(figures) {
+    const haveOneLabel = figures.every(({ label }) => label === figures[0].label);
+    const keys = figures.map(({ point, label }, series) => {
+      const [, share, low, high] = point ?? [];
+      const rest = [high > low && ` (${axis.nameInterval(low, high)})`, !haveOneLabel && `, ${label}`];
+      return makeKey(series, curves[series][0], point ? axis.name(share) : "–", rest);
     });
-    fill(when, nameCycle(cycle));
+    fill(when, haveOneLabel && figures[0].label);
     fill(legend, keys);
   }
-  plot.onpointermove = (event) => showFigures((last * event.offsetX) / plot.clientWidth);
-  plot.onpointerleave = () => showFigures(last);
-  showFigures(last);
-  const head = make("div", { class: "spread" }, make("b", {}, title), when);
+  plot.onpointermove = (event) => {
+    const near = (last * event.offsetX) / plot.clientWidth;
+    const cycle = cycles.reduce((a, b) => (Math.abs(a - near) <= Math.abs(b - near) ? a : b));
+    showFigures(curves.map(([, curve]) => ({ point: findPoint(curve, cycle), label: nameCycle(cycle) })));
+  };
+  plot.onpointerleave = () => showFigures(resting);
+  showFigures(resting);
+  const head = make("div", { class: "spread" }, make("b", {}, title));
   const size = Math.max(...curves.map(([, curve]) => curve.window));
   const averaged = size > 1 && ` Lines are means of up to ${size} measurements.`;
-  return make("div", { class: "card" }, head, legend, plot, make("p", { class: "soft" }, note, averaged));
+  return make("div", { class: "card" }, head, when, legend, plot, make("p", { class: "soft" }, note, averaged));
 }
 
 export function makeTimes({ stages, cycles }) {

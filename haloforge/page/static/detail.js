@@ -1,5 +1,5 @@
 // The chosen cell: its prompt, its samples, one of them with its verdict, and the tests.
-import { makeAnswer, makeTests, pickTone } from "answer";
+import { makeAnswer, makeTests, makeUnfetched, pickTone } from "answer";
 import { fill, findById, make, moveFocus, nameCycle } from "dom";
 
 export const detail = findById("detail");
@@ -43,16 +43,15 @@ export async function showDetail(run, { task, cycle, name }, unsorted) {
   fill(
     detail,
     make("div", { class: "spread" }, make("h3", {}, task.id), place),
-    make("p", { class: "prompt" }, about.prompt),
+    make("p", { class: "prompt" }, about?.prompt),
     make(
       "div",
       { class: "chips", onkeydown: moveFocus },
       samples.map((one) => makeChip(one, one === sample)),
     ),
-    sample
-      ? makeAnswer(texts, sample.solved, { facts: listFacts(sample) })
-      : make("p", { class: "soft" }, "No samples here."),
-    makeTests(task, about),
+    !sample && make("p", { class: "soft" }, "No samples here."),
+    sample && (texts ? makeAnswer(texts, sample.solved, { facts: listFacts(sample) }) : makeUnfetched(run)),
+    about && makeTests(task, about),
   );
   if (sample !== shownSample) detail.scrollTop = 0;
   shownSample = sample;

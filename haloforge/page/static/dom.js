@@ -31,7 +31,7 @@ export function fill(parent, ...children) {
   if (old.length === fresh.length && fresh.every((node, at) => node.isEqualNode(old[at]))) return;
   const key = parent.contains(document.activeElement) && document.activeElement.dataset.key;
   parent.replaceChildren(...fresh);
-  if (key) parent.querySelector(`[data-key="${key}"]`)?.focus({ preventScroll: true });
+  if (key) parent.querySelector(`[data-key="${CSS.escape(key)}"]`)?.focus({ preventScroll: true });
 }
 
 /** Moves the focus by arrow keys within a row or list of buttons, which is a single tab stop. */

@@ -11,7 +11,7 @@ let run, isLoading, view;
 let chosen;
 
 function applyFilters() {
-  const { wantsTask, wantsSample } = readFilters();
+  const { wantsTask, wantsSample } = readFilters(run);
   const [tasks, cycles] = [new Set(), new Set()];
   const listSamples = (task, cycle) => task?.cells.get(cycle)?.filter(wantsSample) ?? [];
   let count = 0;

@@ -1,6 +1,7 @@
 // The sample filters: the form above the grid, whose values the address holds, and the text searches.
 import { changeAddress, readAddress } from "address";
 import { fill, findById, make } from "dom";
+import { matchGroup } from "failures";
 import { ask } from "source";
 
 const ROWS_PER_SEARCH = 10000;
@@ -33,7 +34,7 @@ export function showFilters(run) {
     else if (field.value !== value && !typing) field.value = value;
   }
   findById("failure-filter").hidden = !view.failure;
-  fill(findById("failure-filter").querySelector("span"), view.failure);
+  fill(findById("failure-filter").querySelector("span"), `${view.among} tasks that fail with: ${view.failure}`);
 }
 
 export function listenToFilters(onChange) {
@@ -50,7 +51,7 @@ export function listenToFilters(onChange) {
     typing = setTimeout(() => takeValues(target.name in readAddress()), TYPING_PAUSE_MS);
   };
   findById("failure-filter").querySelector("button").onclick = () => {
-    changeAddress({ failure: "" });
+    changeAddress({ failure: "", among: "" });
     onChange();
   };
 }
@@ -81,8 +82,9 @@ export function advanceSearches(run, onFound) {
     .includes(true);
 }
 
-export function readFilters() {
-  const { program, task, group, kind, status, language, violation, cutOff, failedCall, failure } = readAddress();
+export function readFilters(run) {
+  const { program, task, group, kind, status, language, violation, cutOff, failedCall, failure, among } = readAddress();
+  const isInGroup = failure && matchGroup(run, among, failure);
   return {
     wantsTask: (one) =>
       (!group || one.group === group) &&
@@ -94,7 +96,7 @@ export function readFilters() {
       (!violation || one.status === "violation") &&
       (!cutOff || one.cutOff) &&
       (!failedCall || one.hasFailedCall) &&
-      (!failure || one.failure === failure) &&
+      (!failure || isInGroup(one)) &&
       (!program || searches.program.found.has(one.number)),
   };
 }

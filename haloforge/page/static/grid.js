@@ -29,7 +29,7 @@ function showScale({ lowest, highest }) {
 function summarise(samples, rewards) {
   const scored = samples.find((sample) => Number.isFinite(sample.reward));
   if (scored) {
-    const mean = scored.task.meanRewards.get(scored.cycle); // of the whole cell, whatever the filters hide
+    const mean = scored.task.meanRewards.get(scored.cycle);
     const look = `step-${pickRewardStep(mean, rewards)}`;
     return { look, text: `${+mean.toPrecision(2)}`, outcome: `mean reward ${+mean.toPrecision(4)}` };
   }
@@ -42,12 +42,15 @@ function summarise(samples, rewards) {
   return {
     look: `step-${pickStep(solved, decided)}${violated ? " violation" : ""}`,
     text: decided > 0 && `${solved}/${decided}`,
-    outcome: samples.length ? `${counts}${violated ? ", with a violation" : ""}` : "no samples",
+    outcome: `${counts}${violated ? ", with a violation" : ""}`,
   };
 }
 
-function makeCell(task, cycle, samples, { isChosen, isDense, rewards }) {
-  const { look, text, outcome } = summarise(samples, rewards);
+/** The filters decide whether a cell is shown, but its figure is always that of all its samples. */
+function makeCell(task, cycle, matching, { isChosen, isDense, rewards }) {
+  const samples = task.cells.get(cycle);
+  const blank = { look: "step-none", outcome: samples ? "no sample matches" : "no samples" };
+  const { look, text, outcome } = matching.length ? summarise(samples, rewards) : blank;
   const attributes = {
     class: look,
     title: `${nameCycle(cycle)}: ${outcome}`,
@@ -55,7 +58,7 @@ function makeCell(task, cycle, samples, { isChosen, isDense, rewards }) {
     "aria-selected": isChosen,
     "data-key": `${task.number}/${cycle}`,
   };
-  return make("td", attributes, text ? !isDense && text : samples.length > 0 && "?");
+  return make("td", attributes, text ? !isDense && text : matching.length > 0 && "?");
 }
 
 function showPager(id, shown, all, words) {
@@ -81,9 +84,10 @@ export function drawGrid({ tasks, cycles, listSamples }, chosen, rewards) {
       const isChosen = task === chosen.task && cycle === chosen.cycle;
       return makeCell(task, cycle, listSamples(task, cycle), { isChosen, isDense, rewards });
     });
+    const title = make("th", { scope: "row", title: task.id }, make("div", {}, task.title || task.id));
     return [
       task.group !== rows[at - 1]?.group && make("tr", {}, make("th", { colspan: head.length }, task.group)),
-      make("tr", {}, make("th", { scope: "row", class: "one-line", title: task.id }, task.title || task.id), cells),
+      make("tr", {}, title, cells),
     ];
   });
   showScale(rewards);

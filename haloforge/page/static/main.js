@@ -61,7 +61,8 @@ async function takeUpdate() {
   showTrouble();
   showNow(run);
   showFailures(run);
-  const hasNewSamples = run !== before || wasLoading || update.runs[run.at].samples.length;
+  const { samples, failures } = update.runs[run.at];
+  const hasNewSamples = run !== before || wasLoading || samples.length || failures; // a filter may show a group
   await Promise.all([update.comparisons && showSummaries(), hasNewSamples && showSamples(run, isLoading)]);
 
   // The page has its full height only when all is loaded. By then the user may have scrolled elsewhere.

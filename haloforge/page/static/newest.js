@@ -31,7 +31,7 @@ export async function showNewest(run, view) {
       makeStatus(sample.status, sample.solved),
       make("span", { class: "soft" }, nameCycle(sample.cycle)),
       make("span", { class: "one-line" }, sample.task.title),
-      make("span", { class: "one-line soft" }, findReason(texts[at])),
+      make("span", { class: "one-line soft" }, texts[at] && findReason(texts[at])),
     ),
   );
   fill(newest, rows);

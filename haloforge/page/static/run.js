@@ -1,5 +1,5 @@
 // The browser's data of one run: a short row for each task and sample. Texts are fetched when they are shown.
-import { ask } from "source";
+import { ServerGone, ask } from "source";
 
 export class Run {
   tasks = [];
@@ -22,13 +22,16 @@ export class Run {
     for (const row of samples) this.#addSample(row);
   }
 
-  /** `kind` is "tasks" or "samples". */
+  /** `kind` is "tasks" or "samples". A text that is not fetched before the server ends is undefined. */
   async readTexts(kind, wanted) {
     const kept = this.#texts[kind];
     const numbers = wanted.filter((number) => !kept.has(number));
     if (numbers.length) {
-      const texts = await ask("texts", { run: this.at, kind, numbers });
-      numbers.forEach((number, at) => kept.set(number, texts[at]));
+      const texts = await ask("texts", { run: this.at, kind, numbers }).catch((error) => {
+        if (error instanceof ServerGone) return [];
+        throw error;
+      });
+      texts.forEach((text, at) => kept.set(numbers[at], text));
     }
     return wanted.map((number) => kept.get(number));
   }

@@ -13,7 +13,12 @@ const nameSet = (name) => (name === "heldout" ? "Test tasks" : `Test set “${na
 const BANDS = "Bands are 95% intervals.";
 
 function makeCharts(summary) {
-  const chart = (title, curves, note) => makeChart(title, Object.entries(curves), note, summary.shows_rewards);
+  function chart(title, curves, note, selected = summary.selected) {
+    const named = Object.entries(curves).map(([name, curve]) => [name, curve, selected]);
+    return makeChart(title, named, note, summary.shows_rewards);
+  }
+  // A cycle's training samples come from many models, so their figures are not those of the selected one.
+  const marked = summary.selected && { ...summary.selected, isOnlyMarked: true };
 
   // A named validation set is among the held-out sets too, but its greedy curve there has only the ends of cycles.
   const namedSet = summary.held_out.find(({ name }) => name === summary.validation_set);
@@ -23,7 +28,7 @@ function makeCharts(summary) {
   return [
     ...testSets.map(({ name, curves }) => chart(nameSet(name), curves, summary.by_set[name] ?? BANDS)),
     chart("Validation tasks", validation, "They select the checkpoint, so its score is optimistic."),
-    chart("Training samples", summary.training, "A gain on training tasks may not generalise."),
+    chart("Training samples", summary.training, "A gain on training tasks may not generalise.", marked),
   ];
 }
 
@@ -47,8 +52,8 @@ export function showComparison(run, other, finding) {
   const charts = run.summary.held_out.map(({ name, curves }) => {
     const others = other.summary.held_out.find((set) => set.name === name)?.curves;
     const pairCurves = (figure) => [
-      [run.name, curves[figure]],
-      [other.name, others[figure]],
+      [run.name, curves[figure], run.summary.selected],
+      [other.name, others[figure], other.summary.selected],
     ];
     const chart = (figure) => makeChart(`${name}, ${figure}`, pairCurves(figure), BANDS, run.summary.shows_rewards);
     return others && Object.keys(curves).map(chart);

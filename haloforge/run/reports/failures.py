@@ -6,8 +6,10 @@ of the selected model. A task counts once for each message, so a group's size is
 
 from __future__ import annotations
 
+import re
+import zlib
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
@@ -21,7 +23,9 @@ from haloforge.run.reports.failure_messages import describe_failure
 
 SetName = Literal["training", "validation", "test"]
 SHOWN_GROUPS = 8
-"""How many groups of each set `status` and the page show."""
+"""How many groups of each set `status` and the page show at once."""
+NAMED_WORDS = 4
+"""How many words of a group's message are in the name of its file."""
 
 _Messages = dict[str, set[str]]
 """Task id → the messages of its failed answers; empty if none has failed."""
@@ -81,8 +85,12 @@ class FailureTally:
         if message := describe_failure(verdict):
             messages.add(message)
 
-    def list_sets(self, statistics: Statistics) -> list[FailureSet]:
-        """Return the sets in which a task fails."""
+    def get_last_cycle(self, task: str) -> int:
+        """Return the cycle whose samples count for a training task."""
+        return self._last_cycles[task]
+
+    def list_sets(self, statistics: Statistics, damaged: Collection[VerdictsName] = ()) -> list[FailureSet]:
+        """Return the sets in which a task fails. One that counts the verdicts of a damaged stage is left out."""
         # In a cycle that trains on references, the verdicts are of those, and not of the model's answers.
         sft_cycles = {entry["cycle"] for entry in statistics["cycles"] if "references" in entry}
         training = {task: found for task, found in self._training.items() if self._last_cycles[task] not in sft_cycles}
@@ -90,11 +98,14 @@ class FailureTally:
         best = get_best(statistics)
         selecting = list_selecting_tasks(statistics)
         test = {task: found for task, found in self._held_out["eval", best].items() if task not in selecting}
-        sets = [
-            _group("training", training, "had a failed sample in their last cycle"),
-            _group("validation", self._held_out["validation", best], f"fail {best.moment}"),
-            _group("test", test, f"fail {best.moment}"),
-        ]
+
+        sets = []
+        if all(name.is_held_out for name in damaged):
+            sets.append(_group("training", training, "had a failed sample in their last cycle"))
+        if VerdictsName(best, "validation") not in damaged:
+            sets.append(_group("validation", self._held_out["validation", best], f"fail {best.moment}"))
+        if VerdictsName(best, "eval") not in damaged:
+            sets.append(_group("test", test, f"fail {best.moment}"))
         return [failures for failures in sets if failures.groups]
 
 
@@ -111,21 +122,32 @@ def _group(name: SetName, messages_by_task: _Messages, predicate: str) -> Failur
     return FailureSet(name, f"{failed:,} of {len(messages_by_task):,} {name} tasks {predicate}", groups)
 
 
-def read_failures(run: RunFolder) -> list[FailureSet]:
-    """Group the failures of a run folder."""
+def read_failures(run: RunFolder, damaged: Collection[VerdictsName]) -> list[FailureSet]:
+    """Group the failures of a run folder, whose damaged stages `find_damage` has found."""
     tally = FailureTally()
     # The newest cycle comes first, so that no message is made for a verdict that a later one outdates.
     for name, file in sorted(list_verdicts_files(run.files).items(), key=lambda item: -item[1].checkpoint.cycle):
-        if not file.is_held_out or file.checkpoint == run.best:
+        is_counted = not file.is_held_out or file.checkpoint == run.best
+        if is_counted and file not in damaged:
             for verdict in run.find_rows(name).read():
                 tally.add(file, verdict)
-    return tally.list_sets(run.statistics)
+    return tally.list_sets(run.statistics, damaged)
 
 
-def format_writing_command(folder: Path, among: SetName, message: str) -> str:
-    """Format the command that writes a group's tasks. With "=", a message may begin with a dash."""
-    options = [f"--failure={message}", "--among", among, "--output", "failed.jsonl"]
+def format_writing_command(folder: Path, among: SetName, message: str, file: str | None = None) -> str:
+    """Format the command that writes a group's tasks, by default to a file of the group's own.
+
+    With "=", a message may begin with a dash.
+    """
+    options = [f"--failure={message}", "--among", among, "--output", file or _name_file(folder, among, message)]
     return format_command("haloforge", "status", folder, *options)
+
+
+def _name_file(folder: Path, among: SetName, message: str) -> str:
+    """The checksum keeps apart the messages that begin alike, and the groups of two runs."""
+    words = re.findall(r"[a-z0-9]+", message.lower())[:NAMED_WORDS]
+    checksum = zlib.crc32(f"{folder}\0{message}".encode(errors="replace"))
+    return "-".join(["failed", among, *words, f"{checksum:08x}.jsonl"])
 
 
 def format_failures(sets: list[FailureSet]) -> list[str]:

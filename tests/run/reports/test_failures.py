@@ -131,3 +131,11 @@ def test_writing_a_group_is_refused_in_words(run, tmp_path, home):
     ):
         assert words in " ".join(status(*arguments, exit_code=2).split())
     assert mine.read_text() == "my tasks"
+
+
+def test_each_group_is_written_to_a_file_of_its_own(tmp_path):
+    messages = ("no module named 'a.b'", "no module named 'a.c'", "…", "列表")
+    groups = [(tmp_path / run, among, text) for run in "ab" for among in ("training", "test") for text in messages]
+    files = {shlex.split(format_writing_command(*group))[-1] for group in groups}
+    assert len(files) == len(groups)
+    assert all(file.isascii() and file.endswith(".jsonl") and "/" not in file for file in files)

@@ -6,7 +6,6 @@ import os
 import shlex
 import socket
 import subprocess
-import sys
 import time
 from contextlib import contextmanager, suppress
 
@@ -24,7 +23,7 @@ def serve(command, log):
     """Run the command on a free port of loopback, and yield a client."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
-    words = [sys.executable, "-m", "vllm.entrypoints.cli.main", *shlex.split(command)[1:]]
+    words = shlex.split(command)
     words += ["--host=127.0.0.1", f"--port={port}", "--dtype=float32", "--enforce-eager", "--max-num-seqs=4"]
     words.append("--no-enable-prefix-caching")  # so that each request computes its prompt in its own batch
     variables = {"VLLM_CPU_KVCACHE_SPACE": "1", "TORCHDYNAMO_DISABLE": "1", "VLLM_NO_USAGE_STATS": "1"}

@@ -1,7 +1,7 @@
 """The commands connect only to the servers that they are given, and tell these nothing about their use.
 
 A hook in every Python process lists each connection, and refuses all but those to the test's stand-ins. It cannot see
-native code such as ONNX Runtime's, so for that the opt-outs are checked. tests/actors/test_contacts.py covers Ray.
+native code such as ONNX Runtime's, so for that the opt-outs are checked. tests/actors/test_contacts.py covers jobs.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A Ray that haloforge starts contacts nobody, also not through a proxy.
+"""A Ray that haloforge starts, and the jobs on it, contact nobody, also not through a proxy.
 
 Each Ray runs in a network namespace that has only loopback. There, a hook in every Python process records and refuses
 each look-up of another host, and each connection to the proxy, before it is made.
@@ -55,8 +55,8 @@ import os; print(6 * 7, "opt-out:", os.getenv("ORT_DISABLE_TELEMETRY"))'
 """
 
 
-def list_refused_hosts(tmp_path, *command, **more_variables):
-    """Runs the command with an empty home, and returns the hosts that it tried to reach."""
+def run_isolated(tmp_path, *command, **more_variables):
+    """Runs the command with an empty home, and returns its outcome and the hosts that it tried to reach."""
     isolate = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "-"]
     if not shutil.which("ip") or subprocess.run([*isolate, "true"]).returncode:
         pytest.skip("a network namespace needs root, and iproute2")
@@ -71,10 +71,15 @@ def list_refused_hosts(tmp_path, *command, **more_variables):
     with tempfile.TemporaryDirectory() as short:  # Ray's sockets need a short path
         variables |= {"RAY_TMPDIR": short, "PYTHON": sys.executable, "HALOFORGE_HOME": str(tmp_path / "results")}
         done = subprocess.run([*isolate, *command], env=variables, cwd=home, capture_output=True, text=True)
+    assert not (home / "ray_bootstrap_config.yaml").exists()
+    return done, set(refused.read_text().split())
+
+
+def list_refused_hosts(tmp_path, *command, **more_variables):
+    done, hosts = run_isolated(tmp_path, *command, **more_variables)
     assert "42" in done.stdout.split(), done.stdout + done.stderr
     assert "opt-out: 1" in done.stdout, "Ray's workers and jobs have the opt-outs of native libraries"
-    assert not (home / "ray_bootstrap_config.yaml").exists()
-    return set(refused.read_text().split())
+    return hosts
 
 
 PROXIES = dict.fromkeys(("http_proxy", "https_proxy"), f"http://{PROXY}:3128")
@@ -87,6 +92,28 @@ def test_a_commands_own_ray_contacts_nobody(tmp_path):
 @pytest.mark.long
 def test_a_head_and_a_job_for_it_contact_nobody(tmp_path):
     assert list_refused_hosts(tmp_path, "bash", "-c", HEAD, **PROXIES) == set()
+
+
+@pytest.mark.long
+def test_fine_tuning_raft_and_an_export_contact_nobody(tmp_path, small_base):
+    work = tmp_path / "work"
+    work.mkdir()
+    for name in ("base", "prompts.jsonl", "heldout.jsonl", "data.jsonl", "run.yaml"):
+        (work / name).symlink_to(small_base / name)
+    # The sandbox needs a second user, which this namespace lacks.
+    (work / "reward.py").write_text(
+        "def length(completions, **_):\n    return [len(str(one)) % 2 for one in completions]"
+    )
+    commands = (
+        "sft train --model=base --data=data.jsonl --epochs=1 --output=sft",
+        "raft train --config=run.yaml --verifier=reward.py:length --cycles=1 --output=raft",
+        "export raft --format=merged --output=merged",
+    )
+    script = " && ".join([f"cd {work}", *(f"{sys.executable} -m haloforge {command}" for command in commands)])
+    done, hosts = run_isolated(tmp_path, "bash", "-c", script, **PROXIES)
+
+    assert (work / "merged/config.json").exists(), done.stdout + done.stderr
+    assert hosts == set()
 
 
 @pytest.mark.long

@@ -5,12 +5,15 @@ from __future__ import annotations
 import json
 import re
 import runpy
+import sys
 
 import pytest
 
 from benchmarks.browser import CHROMIUM, open_browser
 from haloforge.judge.tools.schemas import describe_tool
 from haloforge.page.serving import serve_page
+from tests.support.mcp_files import write_servers
+from tests.support.paths import ROOT
 from tests.support.tiny_models import build_model
 from tests.support.whole_runs import command, finish, nothing_left, statistics
 
@@ -40,6 +43,22 @@ def _reward(completions, environments, **columns):
         for messages, store in zip(completions, environments)
     ]
 '''
+CRASHING_SERVER = """
+import os, pathlib
+from tests.support import fake_mcp_server as fake
+
+def call(self, name, text):
+    with open("calls.txt", "a") as file:
+        file.write(".")
+    if pathlib.Path("calls.txt").stat().st_size == 5:
+        os._exit(1)
+    return {"content": [{"type": "text", "text": "17"}]}
+
+fake.NAMES = ("count",)
+fake.FakeServer.call = call
+fake.main()
+"""
+"""An MCP server with the tool `count`, which dies at the fifth call that any of its starts gets."""
 TEMPLATE = (
     "{% for tool in tools or [] %}{{ tool.function.name[0] if loop.first }}{% endfor %}"
     "{% for m in messages %}<|im_start|>{{ m.role }}\n{{ m.content }}"
@@ -138,6 +157,21 @@ def test_the_page_shows_the_episodes_of_a_run_as_its_files_have_them(place, said
         page.check("[name=failedCall]")
         page.locator("#count", has_text=re.compile(f"^{len(failing)} samples?$")).wait_for()
         assert errors == []
+
+
+def test_a_crash_of_an_mcp_server_fails_no_call_of_a_run(place):
+    (place / "server.py").write_text(CRASHING_SERVER)
+    write_servers(
+        place / "mcp.json", store={"command": sys.executable, "args": ["server.py"], "env": {"PYTHONPATH": str(ROOT)}}
+    )
+    words = ["--model=sft/final_model", "--tasks=tasks.jsonl", "--output=with-mcp", "--cycles=1", "--samples=4"]
+    finish(command(place, *words, "--tools=mcp.json", *SETTINGS, "--set=evaluation.holdout=0"))
+
+    assert (place / "calls.txt").stat().st_size > 5
+    samples = read_samples(place / "with-mcp/cycle_1_samples.jsonl")
+    assert {failure for row in samples for failure in row["episode"]["failures"]} <= {"malformed"}
+    assert statistics(place / "with-mcp")["cycles"][1]["trained"]
+    assert nothing_left(place)
 
 
 def test_a_benchmark_judges_the_last_message(place):

@@ -367,6 +367,7 @@ def test_a_damaged_file_is_named_in_place_of_a_headline(visit, runs, tmp_path):
     folder = shutil.copytree(runs[0], tmp_path / "run", symlinks=True)
     page = visit(folder)
     see(page, "#finding", "Better")
+    page.wait_for_selector("#detail .program")  # until then, the page may still ask for a row of the file
     file = folder / "cycle_2_eval_verified.jsonl"
     file.write_bytes(file.read_bytes()[:4000])
 

@@ -73,6 +73,7 @@ _NUMBER = re.compile(r"0x[\dA-Fa-f]{1,16}|[\d.]+(?:e-?\d{1,2}|[iuf]\d{1,2}|[A-Za
 """Matches the numbers that have letters, such as `1e-06` and `128k`."""
 _EXPRESSION = re.compile(r"[A-Za-z_]\w*+(?:!?[(\[<]|(?:\??\.|::|->)[A-Za-z_]\w{0,24}+(?![\w-]))")
 """Matches the beginning of a call, a subscript or an attribute."""
+_DOTTED_WITH_DIGIT = re.compile(r"(?=.*\d)[A-Za-z\d]++\.[A-Za-z\d]++")
 _IDENTIFIER = re.compile(r"[A-Za-z_]\w*")
 _NAME_OF_WORDS = re.compile(r"(?:[A-Za-z_]*(?:_|[a-z][A-Z])[A-Za-z]+|(?i:password|passwd|pwd?|secret|token))\d?")
 """Matches `user_password` and `password2`, but not `mysecretpassword` or `password123`."""
@@ -85,6 +86,7 @@ _LOGINS = [
     re.compile(rf"(?:[Aa]uth|[Ll]ogin|[Cc]redentials?) ?=? ?\({_QUOTED}, ?{_LITERAL}\)"),
     re.compile(rf"(?i:IDENTIFIED BY) (?!`){_LITERAL}"),
     re.compile(r"""\b(?:curl|wget) [^\n]{0,200}?(?:-u|--user) ["']?[\w.@-]{1,80}+:(?P<value>[^\s"']{1,200})"""),
+    re.compile(r"""\b(?:mysql|mariadb)\w*+ (?:[^\n]{0,200}? )?-p["']?(?P<value>[^\s"']{1,200})"""),
 ]
 _SEVERAL_NAMES = re.compile(r"^[ \t]*+(?P<names>\w++(?:, \w++){1,9}) :?= (?P<values>.+)", re.M)
 
@@ -161,7 +163,7 @@ class _Reader:
     def _match_bare(self, name: re.Match[str]) -> re.Match[str] | None:
         """Match a value without quotes, unless it is code, as in `token=lexer.next()`, or a word of a sentence."""
         match = self._match(_BARE, name)
-        if not match or _EXPRESSION.match(match["value"]):
+        if not match or self._is_code(name, match):
             return None
         if rate_name(name[0]) < Suspicion.SURE and _NUMBER.fullmatch(match["value"]):
             return None
@@ -176,6 +178,11 @@ class _Reader:
 
         is_introduced = match["operator"].strip() or name[0].startswith("-")
         return match if is_introduced and _HAS_DIGITS.search(match["value"]) else None
+
+    def _is_code(self, name: re.Match[str], bare: re.Match[str]) -> bool:
+        """Whether the value is an expression. In a setting, `my.pass9` only looks like an attribute."""
+        is_password = rate_name(name[0]) == Suspicion.SURE and _DOTTED_WITH_DIGIT.fullmatch(bare["value"])
+        return bool(_EXPRESSION.match(bare["value"])) and not (is_password and self._is_setting(name, bare))
 
     def _is_in_command(self, name: re.Match[str], bare: re.Match[str]) -> bool:
         """Whether this is `NAME=value`, `--name=value`, or a part of a connection string or URL."""

@@ -44,7 +44,7 @@ _NAMES = {
 }
 _NO_SECRET = re.compile(
     r"^\.|^[a-z_]+\.[a-z_]+\.[a-z_]+\b|^\w+\[.*\]$"  # a module or a type
-    r"|^[~^<>=]*\d+\.\d+\.|^[.~]*/|://|\.(?:pem|key|txt|json|html|[jt]s|py)$"  # a version, a path or a URL
+    r"|^[~^<>=]*\d+\.\d+\.|^[.~]+/|^/.*/|://|\.(?:pem|key|txt|json|html|[jt]s|py)$"  # a version, a path or a URL
     r"|^(?i:password|secret|str|string|bytes|bool|boolean|text|true|false|none|null|nil|undefined"
     r"|required|optional|hidden|example|default)$"
 )

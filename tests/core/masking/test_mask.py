@@ -85,10 +85,19 @@ def test_a_generated_key_is_hidden_even_if_it_looks_like_a_template_or_a_path(ke
     assert hide(f'SECRET_KEY = "{key}"') == 'SECRET_KEY = "[hidden]"'
 
 
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [('DB_PASSWORD="VALUE"', "/hunter2"), ("password: VALUE", "my.pass9"), ("mysql -u root -pVALUE shop", "S3cretPw")],
+)
+def test_a_password_is_hidden_that_resembles_a_path_an_attribute_or_a_flag(text, value):
+    assert hide(text.replace("VALUE", value)) == text.replace("VALUE", "[hidden]")
+
+
 @pytest.mark.parametrize("place", ["README.md", "example.py"])
 @pytest.mark.parametrize(
     "text",
     [
+        *("mysql -u root -p shop", "password = settings.password", 'password: "/run/secrets/db"'),
         *('rows(sort_key="name")', 'eos_token="</s>"', "token=lexer.next()", 'sort_key = "net_price"', "key=len"),
         *('token = "identifier"', '{"issue_key": "SHOP-1234"}', 'MASK_TOKEN = "[MASK]"', 'label_key = "address_line1"'),
         *("connect(password=given)", "def f(given):\n    password = given", "password: str", "password = None"),

@@ -83,7 +83,8 @@ def read_files(paths: Iterable[str | Path]) -> dict[Path, str]:
             raise BadInput(f"the docs in {names} have over {MAX_DOCS_BYTES // 10**6} MB; name the files that matter")
         texts[file] = text
 
-    if not split_files(texts):
+    has_section = any(next(_split_file(file, text), None) for file, text in texts.items())
+    if not has_section:
         raise BadInput(f"there is no text in {names}; expected Markdown, reStructuredText, plain text or example code")
     return texts
 
